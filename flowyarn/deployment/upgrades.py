@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from flowyarn.client.job_client import RestJobClient
+from flowyarn.client.kept_state import NO_INTERVAL_MS
 from flowyarn.client.operations import POLL_GROWTH, POLL_LAST_S, begin, carry_out
 from flowyarn.client.rest_client import RestClient
 from flowyarn.connectors.files.filesystems import absolute
@@ -29,8 +30,6 @@ from flowyarn_engine.graph.job_file import APPLIED, read_job
 if TYPE_CHECKING:
     from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
-#: The interval that REST reports for a job without checkpoints.
-_NO_INTERVAL_MS: Final = 2**63 - 1
 #: A new job that has taken no checkpoint yet is asked for one after this time (s).
 RUNS_BEFORE_CHECKPOINT_S: Final = 3.0
 
@@ -191,7 +190,7 @@ class Upgrades:
 
     def _takes_checkpoint(self, path: str) -> bool:
         """Have a job begin a checkpoint; whether it takes any."""
-        if self._rest.get(f"{path}/checkpoints/config")["interval"] == _NO_INTERVAL_MS:
+        if self._rest.get(f"{path}/checkpoints/config")["interval"] == NO_INTERVAL_MS:
             return False
         with suppress(ClusterError):  # if the job has failed meanwhile, its own error counts
             begin(self._rest, f"{path}/checkpoints", {})

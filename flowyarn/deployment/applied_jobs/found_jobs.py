@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from msgspec.structs import asdict
 
+from flowyarn.client.kept_state import kept_state
 from flowyarn.client.rest_client import RestClient
 from flowyarn.common.job_status import JobStatus
 from flowyarn.deployment.applied_jobs.changes import Change, Found
@@ -33,7 +34,7 @@ def found_jobs(rest: RestClient, folder_name: str) -> Iterator[Found]:
         status, kept = JobStatus(job["state"]), None
         if status.is_terminal_state():
             checkpoints = rest.get(f"/jobs/{job['jid']}/checkpoints")
-            kept = _kept(status, checkpoints["latest"])
+            kept = kept_state(status, checkpoints["latest"])
             if status is not JobStatus.FINISHED and not checkpoints["counts"]["completed"]:
                 # The job has never come up, so all is still where it began.
                 kept = kept or applied.get("begins_from")
@@ -45,22 +46,6 @@ def mark(graph: JobGraph, folder_name: str, spec: JobSpec, version: Version) -> 
     """Have a job known by its entry, and by its version."""
     said = {"folder": folder_name, "name": spec.name, "version": asdict(version)}
     graph.configuration[APPLIED] = json.dumps(said)
-
-
-def _kept(status: JobStatus, latest: dict[str, Any]) -> str | None:
-    """Where the state of an ended job is: the newest that is not deleted.
-
-    A job that has come to its own end has none to go on from, whatever savepoints it took.
-    """
-    there = [
-        one
-        for one in (latest["savepoint"], latest["completed"])
-        if one and not one["discarded"] and one["external_path"]
-    ]
-    if status is JobStatus.FINISHED:
-        there = [one for one in there if one["checkpoint_type"] == "SYNC_SAVEPOINT"]
-    newest = max(there, key=lambda one: int(one["trigger_timestamp"]), default=None)
-    return newest and str(newest["external_path"])
 
 
 def describe(changes: list[Change]) -> list[str]:

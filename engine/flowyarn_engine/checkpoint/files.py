@@ -197,6 +197,22 @@ def _copy(source: Files, path: str, target: Files, copy: str) -> None:
         shutil.copyfileobj(data, file, _COPIED_BYTES)
 
 
+def make_private_folder(path: str) -> None:
+    """Make a folder that only this user can open; in an object store its bucket's rules decide.
+
+    Raises:
+        FlowyarnError: it cannot be made.
+    """
+    files = files_of(path)
+    if isinstance(files, HdfsFiles):
+        files.make_folders(path, 0o700)
+    elif is_local(path):
+        with writing(path):
+            os.makedirs(local_path(path), 0o700, exist_ok=True)
+    else:
+        files.make_folders(path)
+
+
 def files_of(path: str) -> Files:
     """The file system that a path or URL belongs to.
 

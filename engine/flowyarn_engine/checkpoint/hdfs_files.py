@@ -30,9 +30,9 @@ class HdfsFiles:
             raise hdfs.HdfsExistsError(f"{path} exists already on HDFS")
         self._ask("mkdirs", path, 0o755, False)
 
-    def make_folders(self, path: str) -> None:
+    def make_folders(self, path: str, mode: int = 0o755) -> None:
         """Make a folder and those above it, as far as they are missing."""
-        self._ask("mkdirs", path, 0o755, True)
+        self._ask("mkdirs", path, mode, True)
 
     def create(self, path: str, data: bytes) -> None:
         """Write a file where nothing is yet; its replicas are complete when this returns."""

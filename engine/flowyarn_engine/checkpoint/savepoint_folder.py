@@ -104,7 +104,7 @@ def find_savepoint(path: str) -> tuple[str, CheckpointMetadata]:
     inside = files.names(folder)
     if METADATA in inside:
         content = metadata.read(files.read(file), file)
-        missing = sorted(_files_of(content) - set(inside))
+        missing = sorted(files_in(content) - set(inside))
         shared = needed_by(content)
         if shared:
             there = files.names(folder_beside(absolute(folder)))
@@ -132,7 +132,7 @@ def find_savepoint(path: str) -> tuple[str, CheckpointMetadata]:
     )
 
 
-def _files_of(content: CheckpointMetadata) -> set[str]:
-    """The files that its state is in."""
+def files_in(content: CheckpointMetadata) -> set[str]:
+    """The files of a checkpoint's own folder that its state is in."""
     subtasks = (subtask for operator in content.operators for subtask in operator.subtasks)
     return {section.file for subtask in subtasks for section in subtask.sections if section.file}

@@ -40,6 +40,7 @@ from flowyarn_engine.checkpoint.store import (
     NotLeaderError,
 )
 from flowyarn_engine.jobmanager.checkpoint_settings import JobCheckpointSettings
+from flowyarn_engine.jobmanager.failed_calls import keep_beside_checkpoints
 from flowyarn_engine.jobmanager.kept_jobs import KeptJobs
 from flowyarn_engine.jobmanager.storage_messages import (
     CloseStorage,
@@ -307,6 +308,8 @@ class JobStorage:
                     logger.warning(text, self._job_id, self._settings.folder)
                 if left or action.keep:
                     store.retain(self._settings.retained)
+                    with self._tolerated("keeping failed calls with the checkpoint"):
+                        keep_beside_checkpoints(self._job_id, self._settings.folder)
                     self._limit_leftovers()
                 else:
                     store.remove_job()

@@ -6,6 +6,8 @@ program. A folder for each job:
     calls/<number>         what a function was called with when its task failed: a Python literal
     put-aside/             the same of records that were put aside, for the task went on
     job_graph, blobs/      the job as it was submitted, as in the `job.zip` of an application
+
+A job whose last checkpoint outlives it leaves a copy there, which outlives the machine, too.
 """
 
 from __future__ import annotations
@@ -20,8 +22,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from flowyarn.connectors.files.filesystems import join, reading
 from flowyarn.errors import FlowyarnError
 from flowyarn.system.run_folder import failed_calls_folder
+from flowyarn_engine.checkpoint.files import files_of, make_private_folder
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 from flowyarn_engine.rpc import control_pb2 as pb
 
@@ -33,6 +37,8 @@ JOBS_MAX: Final = 20
 CALLS_MAX: Final = 10
 #: Larger files of a program are not kept, since the JobManager's event loop writes them.
 BLOB_BYTES_MAX: Final = 64 << 20
+#: The path of the copy within the folder of a job's checkpoints.
+BESIDE_CHECKPOINTS: Final = ("failed-calls", "job.zip")
 
 
 class FailedCalls:
@@ -117,6 +123,20 @@ def archive_of(job_id: str) -> bytes | None:
             if path.is_file():
                 archive.write(path, path.relative_to(folder).as_posix())
     return buffer.getvalue()
+
+
+def keep_beside_checkpoints(job_id: str, folder: str) -> None:
+    """Leave `archive_of` a job that has ended with its checkpoints, if there are both (blocks).
+
+    Raises:
+        FlowyarnError: it cannot be written.
+    """
+    files, path = files_of(folder), join(folder, *BESIDE_CHECKPOINTS)
+    with reading(job_id):
+        archive = archive_of(job_id)
+    if archive is not None and files.names(folder) and not files.exists(path):
+        make_private_folder(join(folder, BESIDE_CHECKPOINTS[0]))
+        files.create(path, archive)
 
 
 def _name_of(call: pb.FailedCall) -> str:

@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import click
 
@@ -26,20 +23,27 @@ from flowyarn.cli.options import (
 from flowyarn.cli.upgrades import build_submission, refuse_clusters_of_one_job, timeout_option
 from flowyarn.cli.yarn_options import YarnOptions, run_options
 from flowyarn.errors import ProgramError, UsageError
-from flowyarn.system.text import printable
 
 if TYPE_CHECKING:
-    from flowyarn.records.differences import Differences
-
-#: The same variable as in `flowyarn/deployment/rehearsal.py`, which a command need not load.
-REHEARSAL_VARIABLE: Final = "FLOWYARN_REHEARSAL"
-COSTS_FILE, ROWS_SUFFIX = "costs.json", ".rows"
-
-#: The names of the runs, in order. The old version runs twice, to tell noise from changes.
-_RUNS: Final = ("old", "again", "new")
+    from flowyarn.cli.trial_runs import Version
 
 
-@click.command("rehearse", cls=FlowCommand, context_settings={"allow_interspersed_args": False})
+class _RehearseCommand(FlowCommand):
+    """Options stand before the program, or all behind it."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """As other commands do; if `--against` is missing then, it is looked for further on."""
+        try:
+            return super().parse_args(ctx, args)
+        except click.MissingParameter:
+            ctx.params.clear()
+            ctx.allow_interspersed_args = True
+            return super().parse_args(ctx, args)
+
+
+@click.command(
+    "rehearse", cls=_RehearseCommand, context_settings={"allow_interspersed_args": False}
+)
 @click.option(
     "--against",
     required=True,
@@ -56,7 +60,6 @@ _RUNS: Final = ("old", "again", "new")
 @click.option(
     "--for",
     "span",
-    default="1 min",
     metavar="DURATION",
     help="How long to wait for input behind a savepoint that was just taken; default: 1 min.",
 )
@@ -72,6 +75,11 @@ _RUNS: Final = ("old", "again", "new")
 )
 @click.option("--keep", metavar="DIR", help="Keep the rows of both versions there, a file a sink.")
 @click.option(
+    "--on-cluster",
+    is_flag=True,
+    help="Run the versions as jobs of the cluster, for state that is too large for this machine.",
+)
+@click.option(
     "--promote",
     is_flag=True,
     help="Then stop JOB with a savepoint, and have PROGRAM go on from it; if that does not come "
@@ -85,10 +93,11 @@ _RUNS: Final = ("old", "again", "new")
 def rehearse(
     against: str,
     since: str | None,
-    span: str,
+    span: str | None,
     by: str,
     allowed: tuple[str, ...],
     keep: str | None,
+    on_cluster: bool,
     promote: bool,
     agreed: bool,
     timeout_s: int,
@@ -98,9 +107,17 @@ def rehearse(
 ) -> int:
     """Shows how a job's results would change if PROGRAM ran in its place.
 
-    Both versions read the same input from the same state, in processes on this machine; nothing
-    reaches their sinks. The exit code is 1 where rows differ, and PROGRAM was not promoted.
+    Both versions read the same input from the same state; nothing reaches their sinks. The exit
+    code is 1 where rows differ, and PROGRAM was not promoted.
     """
+    if span is not None and (since is not None or Path(against).is_file()):
+        raise UsageError(
+            "--for waits for input behind a savepoint that is taken of a job",
+            detail="with --since, or against a program, all input is read that there is",
+            hint="leave --for out",
+        )
+    if agreed and not promote:
+        raise UsageError("--yes belongs to --promote")
     return rehearse_program(
         program,
         cluster,
@@ -111,6 +128,7 @@ def rehearse(
         by=by,
         allowed=allowed,
         keep=keep,
+        on_cluster=on_cluster,
         promote=promote,
         agreed=agreed,
         timeout_s=timeout_s,
@@ -124,10 +142,11 @@ def rehearse_program(
     against: str,
     *,
     since: str | None = None,
-    span: str = "1 min",
+    span: str | None = None,
     by: str = "",
     allowed: Sequence[str] = (),
     keep: str | None = None,
+    on_cluster: bool = False,
     promote: bool = False,
     agreed: bool = False,
     timeout_s: int = 300,
@@ -138,41 +157,90 @@ def rehearse_program(
 
     Args:
         program, cluster, yarn: the new version, and where the old one runs.
-        against, since, span, by, allowed, keep, promote, agreed, timeout_s: see the options of
-            `flow rehearse`.
+        against, since, span, by, allowed, keep, on_cluster, promote, agreed, timeout_s: see the
+            options of `flow rehearse`.
 
     Raises:
         FlowyarnError: one of the versions cannot be tried out, or fails.
     """
+    from flowyarn.cli import rehearsal_report as report
+    from flowyarn.cli.trial_runs import Trials
+    from flowyarn_engine.entrypoint.job_state import steady
+
+    _check_program(program)
     if promote:
         _check_promotes(against, cluster, yarn)
-    fields = tuple(filter(None, map(str.strip, by.split(","))))
+    if on_cluster:
+        refuse_clusters_of_one_job(cluster, yarn, "--on-cluster")
     with tempfile.TemporaryDirectory(prefix="flowyarn-rehearse-") as temporary:
         folder = Path(temporary) if keep is None else _empty(Path(keep))
-        local = replace(cluster, target="local", jobmanager=None)
-        old: Callable[[], int]
+        old: Version
         if Path(against).is_file():
-            old = _launched(_with_program(program, against), local, yarn)
+            old = _with_program(program, against)
         else:
-            job_id, deployed = _deployed(against, cluster, yarn, Path(temporary))
+            job_id, old = _deployed(against, cluster, yarn, Path(temporary))
             if promote:
-                _refuse_applied(deployed)
-            since = since or _savepoint(job_id, span, cluster, yarn)
-            command = [sys.executable, "-P", "-m", "flowyarn.deployment.rehearsal", str(deployed)]
-
-            def old() -> int:
-                return subprocess.run(command, stdin=subprocess.DEVNULL, check=False).returncode
-
-        new = _launched(program, local, yarn)
-        for name, run in zip(_RUNS, (old, old, new), strict=True):
-            _run(folder / name, run, since, allowed)
-        for line in _costs(folder):
-            click.echo(line)
-        differs = _compare(folder, fields)
+                _refuse_applied(old)
+            since = since or _savepoint(job_id, span or "1 min", cluster, yarn)
+        copy = None if on_cluster else Path(temporary, "state")
+        savepoint = steady(since, copy)[0] if since else ""
+        trials = Trials(
+            cluster=cluster,
+            yarn=yarn,
+            savepoint=savepoint,
+            allowed=tuple(allowed),
+            shared=_shared_folder(savepoint, cluster, yarn) if on_cluster else "",
+        )
+        outcomes = {}
+        for name, version in zip(report.RUNS, (old, old, program), strict=True):
+            outcomes[name] = trials.run(version, folder / name)
+            if (failure := outcomes[name].failure) is not None:
+                which = "new" if name == "new" else "old"
+                raise ProgramError(f"the {which} version fails", detail=failure)
+        report.show_costs(outcomes)
+        differs = report.show_rows(folder, tuple(filter(None, map(str.strip, by.split(",")))))
+        if savepoint:
+            report.show_open_windows(savepoint)
         if not promote or (differs and not (agreed or _agrees())):
             return int(differs)
         _promote(job_id, program, cluster, yarn, timeout_s, Path(temporary, "promoted.zip"))
     return 0
+
+
+def _check_program(program: ProgramOptions) -> None:
+    """See that the new version is there, before a savepoint is taken and waited behind.
+
+    Raises:
+        FlowyarnError: it is not.
+    """
+    from flowyarn.client.program import find_program
+
+    named = program.python or program.program
+    if named == "-":
+        raise UsageError("the program has to be a file", detail="it may be read more than once")
+    if program.module is None:
+        find_program(named, entry=program.entry)
+
+
+def _shared_folder(savepoint: str, cluster: ClusterOptions, yarn: YarnOptions) -> str:
+    """A folder that this machine and those of the cluster reach.
+
+    Raises:
+        UsageError: none is known.
+    """
+    from flowyarn.cli.targets import find_target
+    from flowyarn.config.options import SAVEPOINT_DIR
+    from flowyarn.connectors.files.filesystems import absolute
+    from flowyarn_engine.entrypoint.job_state import job_folder
+
+    if savepoint:
+        return job_folder(savepoint).rpartition("/")[0]
+    if named := find_target(cluster, yarn).configuration.get(SAVEPOINT_DIR.key):
+        return absolute(named)
+    raise UsageError(
+        "--on-cluster needs a folder for the rows that the cluster and this machine reach",
+        hint=f"name one with -D {SAVEPOINT_DIR.key}=DIR, or a savepoint in one with --since",
+    )
 
 
 def _empty(folder: Path) -> Path:
@@ -180,8 +248,12 @@ def _empty(folder: Path) -> Path:
 
     Raises:
         UsageError: there is something in it.
+        OutputError: it cannot be made.
     """
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    from flowyarn.connectors.files.filesystems import writing
+
+    with writing(str(folder)):
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if any(folder.iterdir()):
         raise UsageError(f"--keep: {folder} is not empty")
     return folder
@@ -198,14 +270,6 @@ def _with_program(new: ProgramOptions, path: str) -> ProgramOptions:
             "the program is missing", hint="write flow rehearse --against FILE PROGRAM [ARGUMENTS]"
         )
     return replace(new, program=path)
-
-
-def _launched(
-    program: ProgramOptions, cluster: ClusterOptions, yarn: YarnOptions
-) -> Callable[[], int]:
-    from flowyarn.cli.launch import launch
-
-    return lambda: launch(program, cluster, yarn, plan_only="text")
 
 
 def _deployed(
@@ -301,85 +365,3 @@ def _promote(
     click.echo()
     upgrades = Upgrades(cluster_client(cluster, yarn), timeout_s=timeout_s, say=click.echo)
     upgrades.upgrade(new.graph.name, new, job_id)
-
-
-def _run(folder: Path, run: Callable[[], int], since: str | None, allowed: Sequence[str]) -> None:
-    """Try a version out; its rows, and what it prints, are in the folder then.
-
-    Raises:
-        ProgramError: it has failed; with what it said.
-    """
-    folder.mkdir(mode=0o700)
-    said = {"folder": str(folder.absolute()), "savepoint": since, "allowed": allowed}
-    # The seed makes sets have the same order in all runs.
-    variables = {REHEARSAL_VARIABLE: json.dumps(said), "PYTHONHASHSEED": "0"}
-    log = folder / "log"
-    with _environment(variables), _output_into(log):
-        code = run()
-    if code or not (folder / COSTS_FILE).exists():
-        version = "new" if folder.name == "new" else "old"
-        raise ProgramError(f"the {version} version fails", detail=log.read_text().strip())
-
-
-@contextmanager
-def _environment(variables: dict[str, str]) -> Iterator[None]:
-    """Let children of this process have these variables."""
-    before = {name: os.environ.get(name) for name in variables}
-    os.environ.update(variables)
-    try:
-        yield
-    finally:
-        for name, value in before.items():
-            os.environ.pop(name)
-            if value is not None:
-                os.environ[name] = value
-
-
-@contextmanager
-def _output_into(path: Path) -> Iterator[None]:
-    """Let what this process and its children print go into a file."""
-    sys.stdout.flush()
-    sys.stderr.flush()
-    before = os.dup(1), os.dup(2)
-    with open(path, "wb") as file:
-        os.dup2(file.fileno(), 1)
-        os.dup2(file.fileno(), 2)
-    try:
-        yield
-    finally:
-        sys.stdout.flush()
-        for number, old in enumerate(before, 1):
-            os.dup2(old, number)
-            os.close(old)
-
-
-def _costs(folder: Path) -> Iterator[str]:
-    """What the versions have cost, as a table."""
-    yield f"{'':8}{'CPU':>10}{'memory':>10}"
-    for name in ("old", "new"):
-        costs = json.loads((folder / name / COSTS_FILE).read_text())
-        yield f"{name:8}{costs['cpu_s']:>8.2f} s{costs['memory_bytes'] >> 20:>7} MB"
-
-
-def _compare(folder: Path, by: Sequence[str]) -> bool:
-    """Show how the rows of each sink differ; whether they do.
-
-    Raises:
-        UsageError: no row has one of the fields.
-    """
-    from flowyarn.records.differences import Differences
-
-    names = sorted({path.name for run in _RUNS for path in (folder / run).glob(f"*{ROWS_SUFFIX}")})
-    found: dict[str, Differences] = {}
-    for name in names:
-        runs = [folder / run / name for run in _RUNS]
-        lines = [path.read_text().splitlines() if path.exists() else [] for path in runs]
-        found[name.removesuffix(ROWS_SUFFIX)] = Differences(lines, by)
-    met = set().union(*(one.met for one in found.values()))
-    if any(found.values()) and (missing := set(by) - met):
-        raise UsageError(f"--by: no row has a field {', '.join(sorted(missing))}")
-    for sink, differences in found.items():
-        click.echo()
-        for line in differences.describe(sink):
-            click.echo(printable(line))
-    return any(found.values())

@@ -108,7 +108,7 @@ class ProgramRun:
             from flowyarn.deployment.debugger import debug_pipeline
 
             raise PlanShown(0 if debug_pipeline(Path(failed_call), pipeline) else 1)
-        if "FLOWYARN_REHEARSAL" in os.environ:
+        if "FLOWYARN_TRIAL" in os.environ:
             from flowyarn.deployment.rehearsal import rehearse_pipeline
 
             rehearse_pipeline(pipeline)

@@ -103,8 +103,10 @@ class Differences:
         for key in keys[:SHOWN_MAX]:
             old, new = self.gone.get(key, []), self.came.get(key, [])
             if self._by:
-                named = zip(self._by, key, strict=True)
-                yield "  " + ", ".join(f"{name} {value}" for name, value in named)
+                named = [pair for pair in zip(self._by, key, strict=True) if pair[1] is not None]
+                if named:  # the rows of one sink may lack fields that those of another have
+                    told = (f"{name} {shown(read_literals(value))}" for name, value in named)
+                    yield "  " + ", ".join(told)
             for sign, rows in (("-", old), ("+", new)):
                 most = ROWS_SHOWN_MAX if self._by else SHOWN_MAX
                 for row in islice(rows, most):

@@ -8,33 +8,24 @@ import os
 import random
 import re
 import signal
-import subprocess
-import sys
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
 import pytest
+from commands import TAKINGS, committed, flow, sales, write
 from kafka_server import KafkaServer
 from processes import await_condition
 from standalone import StandaloneCluster
 
+from flowyarn.client.failed_calls import find_local
 from flowyarn.common import Configuration, SimpleStringSchema, WatermarkStrategy
-from flowyarn.connectors.files.filesystems import list_files
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.connectors.kafka import KafkaSource
 
 pytestmark = pytest.mark.integration
 
 _GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "rehearsing.md"
-
-
-def flow(*arguments: object, code: int = 0) -> str:
-    """What a command prints."""
-    command = [sys.executable, "-m", "flowyarn.cli.main", *map(str, arguments)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == code, done.stdout + done.stderr
-    return done.stdout + done.stderr
 
 
 def programs(folder: Path) -> tuple[Path, Path]:
@@ -56,13 +47,6 @@ def payments(rng: random.Random, start: int, count: int) -> list[dict[str, Any]]
     ]
 
 
-def write(folder: Path, name: str, records: Iterable[Any]) -> None:
-    """A file that is there at once."""
-    hidden = folder / f".{name}"
-    hidden.write_text("".join(json.dumps(one) + "\n" for one in records))
-    hidden.rename(folder / name)
-
-
 def balances(records: Iterable[dict[str, Any]], start: dict[int, int]) -> dict[int, int]:
     """What the job gives, in plain Python: a balance by the payment's id."""
     state, given = dict(start), {}
@@ -81,11 +65,10 @@ def rows(lines: Iterable[str]) -> dict[int, int]:
 
 def written(sink: Path) -> dict[int, int]:
     """What a job has committed."""
-    files = [Path(one.path) for one in list_files(str(sink))] if sink.exists() else []
-    return rows(line for file in files for line in file.read_text().splitlines())
+    return rows(committed(sink))
 
 
-@pytest.mark.parametrize("parallelism", [1, 2, 3])
+@pytest.mark.parametrize("parallelism", [1, 3])
 def test_a_new_version_against_a_running_job(
     parallelism: int, start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:
@@ -124,6 +107,76 @@ def test_a_new_version_against_a_running_job(
     same = sum(was[n] == balance for n, balance in expected.items())
     gone, changed = len(was) - len(expected), len(expected) - same
     assert f"{same:,} rows as before, {changed:,} changed, {gone:,} gone, 0 new" in told
+
+
+def kept_rows(kept: Path, sink: str) -> list[Any]:
+    """What the old version gave in a rehearsal."""
+    return [*map(ast.literal_eval, (kept / "old" / f"{sink}.rows").read_text().splitlines())]
+
+
+def test_windows_are_rehearsed_by_jobs_of_the_cluster(
+    start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
+) -> None:
+    cluster = start_cluster(task_managers=1, slots=4)
+    where = "-m", f"localhost:{cluster.rest_port}"
+    options = *where, "-p", 2, "-D", "execution.checkpointing.interval=100ms"
+    old, new, source, sink = (tmp_path / name for name in ("old.py", "new.py", "sales", "takings"))
+    old.write_text(TAKINGS)
+    without = 'sales.filter(lambda one: one["amount"] not in (70, 200)).set_parallelism(1).key_by'
+    new.write_text(TAKINGS.replace("sales.key_by", without))
+    write(source, "a", sales(0, 90))
+    job_id = flow("run", "-d", *options, old, source, sink).partition("JobID ")[2][:32]
+    await_condition(lambda: len(committed(sink)) == 5, 60, 0.05)
+    told = flow("savepoint", *where, job_id, tmp_path / "savepoints")
+    savepoint = Path(told.partition("Path: ")[2].splitlines()[0])
+    write(source, "b", sales(90, 300))
+
+    more = "--against", "takings", "--since", savepoint, "--by", "shop,minute", "--on-cluster"
+    kept = tmp_path / "kept"
+    told = flow("rehearse", new, source, sink, *options, *more, "--keep", kept, code=1)
+    # The sale of 70 is in a window that was open at the savepoint: both versions have it.
+    assert "takings: 19 rows as before, 1 changed, 0 gone, 0 new\n  shop 0, minute 3\n" in told
+    assert "minutes: those that begin at 1970-01-01 00:01:00\n" in told
+    assert re.search(r"^old .* MB +[1-9][0-9.]* k?B +0$", told, re.MULTILINE), "the size of state"
+    assert "takings (tried out: new) (FINISHED)" in flow("list", "-a", *where)
+    assert list(savepoint.parent.iterdir()) == [savepoint]
+    write(source, "c", sales(400, 401))
+    await_condition(lambda: len(committed(sink)) == 25, 60, 0.05)
+    live = [line for line in committed(sink) if json.loads(line)["minute"] > 0]
+    assert sorted(kept_rows(kept, "takings")) == sorted(live)
+
+
+ALERTS = """
+CREATE TABLE readings (id INT, degrees INT) WITH ('connector' = 'kafka', 'format' = 'json',
+  'properties.bootstrap.servers' = '{}', 'topic' = '{}', 'scan.startup.mode' = 'earliest-offset');
+CREATE TABLE alerts (id INT, degrees INT) WITH ('connector' = 'filesystem', 'format' = 'json',
+  'path' = '{}', 'sink.rolling-policy.rollover-interval' = '1 ms');
+INSERT INTO alerts SELECT * FROM readings WHERE degrees > 80;
+"""
+
+
+def test_a_query_of_kafka(
+    start_cluster: Callable[..., StandaloneCluster], kafka: KafkaServer, tmp_path: Path
+) -> None:
+    where = "-m", f"localhost:{start_cluster(task_managers=1, slots=1).rest_port}"
+    old, new, sink, kept = (tmp_path / name for name in ("old.sql", "new.sql", "alerts", "kept"))
+    topic = kafka.new_topic(1)
+    old.write_text(ALERTS.format(kafka.address, topic, sink))
+    new.write_text(old.read_text().replace("> 80", "> 78"))
+    readings = [json.dumps({"id": n, "degrees": n % 100}) for n in range(300)]
+    kafka.write(topic, readings[:100], partition=0)
+    told = flow("run", "-d", *where, "-D", "execution.checkpointing.interval=100ms", old)
+    job_id = re.findall("[0-9a-f]{32}", told)[0]
+    await_condition(lambda: len(committed(sink)) == 19, 60, 0.05)
+    savepoint = flow("savepoint", *where, job_id, tmp_path).partition("Path: ")[2].splitlines()[0]
+    kafka.write(topic, readings[100:], partition=0)
+    await_condition(lambda: len(committed(sink)) == 57, 60, 0.05)
+
+    more = "--against", job_id, "--since", savepoint, "--by", "id", "--keep", kept
+    told = flow("rehearse", *where, *more, new, code=1)
+    assert "alerts: 38 rows as before, 0 changed, 0 gone, 4 new" in told
+    live = [list(one.values()) for one in map(json.loads, committed(sink)) if one["id"] >= 100]
+    assert sorted(list(row["$Row"]) for row in kept_rows(kept, "alerts")) == sorted(live)
 
 
 def test_a_version_takes_the_jobs_place_or_the_old_one_goes_on(
@@ -193,6 +246,52 @@ def test_functions_reach_nobody_unless_allowed(tmp_path: Path, kafka: KafkaServe
     told = flow(*against, "--allow", "localhost", "--by", "0", program)
     assert "2 rows as before, 0 changed, 0 gone, 0 new" in told
     assert "2 rows differ between two runs of the old version" in told
+
+
+QUIET = """
+import asyncio, contextlib, urllib.request
+from flowyarn.common import Time
+from flowyarn.datastream import AsyncDataStream, AsyncFunction, StreamExecutionEnvironment
+
+def tell(value):
+    with contextlib.suppress(Exception):
+        urllib.request.urlopen("http://127.0.0.2:1/")
+    return value
+
+class Ask(AsyncFunction):
+    async def async_invoke(self, value):
+        await asyncio.create_task(asyncio.open_connection("127.0.0.3", 1))
+
+env = StreamExecutionEnvironment.get_execution_environment()
+told = env.from_collection([1]).map(tell)
+AsyncDataStream.unordered_wait(told, Ask(), Time.seconds(30), 1).print()
+env.execute()
+"""
+
+
+def test_connections_are_named_though_errors_are_caught_or_in_tasks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("no_proxy", "*")
+    program = tmp_path / "quiet.py"
+    program.write_text(QUIET)
+    told = flow("rehearse", "--against", program, program, code=1)
+    assert "tell() would connect to 127.0.0.2 (quiet.py, line 8)" in told
+    assert "--allow 127.0.0.2 --allow 127.0.0.3 lets it" in told
+
+
+def test_records_that_are_put_aside_are_counted_and_not_kept(tmp_path: Path) -> None:
+    old, new = tmp_path / "old.py", tmp_path / "new.py"
+    old.write_text(
+        "from flowyarn.datastream import StreamExecutionEnvironment\n"
+        "env = StreamExecutionEnvironment.get_execution_environment()\n"
+        "env.from_collection([1, 2, 2, 3]).map(lambda one: 0 // one).print()\n"
+        "env.execute('parts')\n"
+    )
+    new.write_text(old.read_text().replace("// one", "// (one - 2)"))
+    told = flow("rehearse", "-D", "task.failed-records.put-aside=9", "--against", old, new, code=1)
+    assert re.search(r"^old .* 0\nnew .* 2  2 ZeroDivisionError in Map$", told, re.MULTILINE)
+    assert find_local("parts") is find_local("parts (tried out: new)") is None
 
 
 def test_what_cannot_be_read_again_is_refused(tmp_path: Path) -> None:

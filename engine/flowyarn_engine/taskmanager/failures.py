@@ -201,6 +201,13 @@ def is_ours(filename: str) -> bool:
     )
 
 
+def is_users(frame: FrameType) -> bool:
+    """Whether a frame is of the user's own code, and of no library."""
+    filename = frame.f_code.co_filename
+    library = filename.startswith((sys.base_prefix, sys.prefix)) or "site-packages" in filename
+    return not (library or is_ours(filename))
+
+
 def _class_name(error: BaseException) -> str:
     kind = type(error)
     if kind.__module__ in ("builtins", "__main__", FlowyarnError.__module__):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
+from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
 from flowyarn.common.configuration import Configuration
@@ -14,6 +15,7 @@ from flowyarn.system import cloudpickle_io
 from flowyarn.system.clock import Clock
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
 from flowyarn_engine.graph.job_graph_pb2 import JobEdge, OperatorDescriptor
+from flowyarn_engine.graph.rehearsed import REHEARSED
 from flowyarn_engine.network.elements import InputGate, ResultPartition
 from flowyarn_engine.operators.chain import Chain, PartitionBinding
 from flowyarn_engine.operators.operator import OperatorContext, TaskInfo
@@ -143,13 +145,20 @@ class TaskFactory:
             edge = edges[description.edge]
             bindings.append((edge.source_operator, edge.source_tag, partition))
 
+        context_class: type[TaskOperatorContext] = TaskOperatorContext
+        make_chain: Callable[..., Chain] = Chain
+        if said := self.configuration.get(REHEARSED):
+            from flowyarn_engine.taskmanager.rehearsed import RehearsedChain, RehearsedContext
+
+            context_class, make_chain = RehearsedContext, partial(RehearsedChain, said, info)
+
         def make_context(descriptor: OperatorDescriptor, blob: OperatorBlob) -> OperatorContext:
             group = metrics.operator_group(descriptor.name)
-            return TaskOperatorContext(
+            return context_class(
                 services, info, descriptor.id, descriptor.name, blob, mailbox, group, guard
             )
 
-        chain = Chain(deployment.vertex, self._load_blob, make_context, bindings)
+        chain = make_chain(deployment.vertex, self._load_blob, make_context, bindings)
         for partition in partitions:
             partition.on_available(wake)
         if gate is not None:

@@ -58,6 +58,11 @@ class _Entry:
         self.task: asyncio.Task[None] | None = None
 
 
+def _run(loop: asyncio.AbstractEventLoop) -> None:
+    # A rehearsal knows by this frame that the thread runs users' code (`taskmanager/effects.py`).
+    loop.run_forever()
+
+
 class _Loop:
     """The process's asyncio thread, started when it is first needed."""
 
@@ -71,7 +76,7 @@ class _Loop:
             if self._loop is None:
                 self._loop = asyncio.new_event_loop()
                 thread = threading.Thread(
-                    target=self._loop.run_forever, name="async-functions", daemon=True
+                    target=_run, args=(self._loop,), name="async-functions", daemon=True
                 )
                 thread.start()
         self._loop.call_soon_threadsafe(function, self._loop)

@@ -14,8 +14,7 @@ from types import FrameType
 from typing import Any, Final
 
 from flowyarn.errors import ProgramError
-from flowyarn.testing.debugging import is_users
-from flowyarn_engine.taskmanager.failures import is_ours
+from flowyarn_engine.taskmanager.failures import OURS, is_ours, is_users
 
 #: Names of Python's audit events -> what they mean in words.
 _WATCHED: Final = {
@@ -26,14 +25,24 @@ _WATCHED: Final = {
     "os.system": "run",
     "os.posix_spawn": "run",
 }
+#: The folders of the operators that call users' functions, and connect to nothing themselves.
+_CALLERS: Final = tuple(
+    os.path.join(OURS[1], "operators", name) for name in ("functions", "windows", "aggregates")
+)
+#: The number of different refusals that are remembered.
+_REFUSED_MAX: Final = 10
 
 
-def refuse_effects(allowed: Sequence[str]) -> None:
+def refuse_effects(allowed: Sequence[str]) -> dict[str, str]:
     """Refuse them from now on, in this process, for good.
 
     Args:
         allowed: hosts and programs that functions may reach all the same.
+
+    Returns:
+        What was refused, in words -> the host or program. It grows: a function may catch the error.
     """
+    refused: dict[str, str] = {}
 
     def hook(event: str, arguments: tuple[Any, ...]) -> None:
         if event not in _WATCHED or (frame := _users_frame(sys._getframe(1))) is None:
@@ -43,21 +52,30 @@ def refuse_effects(allowed: Sequence[str]) -> None:
             return
         code = frame.f_code
         place = f"{os.path.basename(code.co_filename)}, line {frame.f_lineno}"
-        raise ProgramError(
-            f"{code.co_name}() would {_WATCHED[event]} {target} ({place})",
-            detail="the job is only tried out",
-            hint=f"--allow {target} lets it; or leave it out where FLOWYARN_REHEARSAL is set",
-        )
+        text = f"{code.co_name}() would {_WATCHED[event]} {target} ({place})"
+        if len(refused) < _REFUSED_MAX:
+            refused[text] = target
+        raise ProgramError(text)
 
     sys.addaudithook(hook)
+    return refused
 
 
 def _users_frame(frame: FrameType | None) -> FrameType | None:
     """The user's frame that has led here, if the engine has called one."""
-    found = None
-    while frame is not None and not is_ours(frame.f_code.co_filename):
+    found, called = None, frame
+    # What a module does when it is imported is left alone: libraries ask `ldconfig`, say.
+    while frame is not None and not frame.f_code.co_filename.startswith((*OURS, "<frozen")):
         found = found or (frame if is_users(frame) else None)
+        called = called if is_ours(frame.f_code.co_filename) else frame
         frame = frame.f_back
+    if (
+        found is None
+        and frame
+        and frame is not called
+        and frame.f_code.co_filename.startswith(_CALLERS)
+    ):
+        return called  # an installed package has the job's function, or a task that it began
     return found
 
 

@@ -1,0 +1,157 @@
+"""The state of a job for those who try something out with it: `flow debug` and `flow rehearse`."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.connectors.files.filesystems import absolute, is_local, join
+from flowyarn.errors import FlowyarnError, StateError
+from flowyarn_engine.checkpoint import metadata
+from flowyarn_engine.checkpoint.files import LocalFiles, copy_files, files_of, make_private_folder
+from flowyarn_engine.checkpoint.metadata_pb2 import KEYED, OperatorMetadata
+from flowyarn_engine.checkpoint.savepoint_folder import SavepointFolder, files_in, find_savepoint
+from flowyarn_engine.checkpoint.shared import SHARED, folder_beside, needed_by
+from flowyarn_engine.checkpoint.store import CHECKPOINT
+from flowyarn_engine.graph.job_graph_pb2 import JobGraph
+from flowyarn_engine.jobmanager.checkpoint_settings import checkpoint_settings, temporary_storage
+from flowyarn_engine.jobmanager.failed_calls import BESIDE_CHECKPOINTS
+
+#: How often a checkpoint is tried to be copied: a running job deletes it when it has the next one.
+_TRIES_MAX: Final = 10
+#: The number of an operator's open windows that are named.
+_WINDOWS_SHOWN_MAX: Final = 4
+
+
+def last_checkpoint(graph: JobGraph) -> str | None:
+    """The newest checkpoint that a job of this machine has left; None: it has left none."""
+    configuration = Configuration(dict(graph.configuration))
+    settings = checkpoint_settings(configuration, graph, temporary_storage(configuration, True))
+    try:
+        return None if settings is None else find_savepoint(settings.folder)[0]
+    except StateError:
+        return None
+
+
+def job_folder(path: str) -> str:
+    """The folder of a job's checkpoints, given one of them; any other path as it is."""
+    parent, _, name = path.rstrip("/").rpartition("/")
+    return parent if name.startswith(CHECKPOINT) else path
+
+
+def failed_calls_beside(path: str) -> bytes:
+    """What a job has left of its failed calls and its program with its checkpoints, as a zip.
+
+    Raises:
+        StateError: it has left nothing there.
+    """
+    file = join(job_folder(absolute(path)), *BESIDE_CHECKPOINTS)
+    if not files_of(file).exists(file):
+        raise StateError(
+            f"there are no failed calls in {path}",
+            detail="a job leaves them with its last checkpoint when it ends, if a function failed",
+            hint="name the job by its id or name",
+        )
+    return files_of(file).read(file)
+
+
+def steady(path: str, folder: Path | None, *, downloads: bool = True) -> tuple[str, str]:
+    """A savepoint or checkpoint that stays while it is read, and what it is in words.
+
+    Args:
+        path: as `flow run -s` takes it; of a job's folder the newest checkpoint is taken.
+        folder: where a checkpoint is copied to, by links if it is on the same disk. It is made.
+            None: it is read where it is.
+        downloads: it is also copied from another file system.
+
+    Raises:
+        FlowyarnError: there is none, or it cannot be read.
+    """
+    path = absolute(path)
+    tries_left = _TRIES_MAX
+    while True:
+        try:
+            found, content = find_savepoint(path)
+            when = datetime.fromtimestamp(content.timestamp_ms / 1000)
+            told = f"{found} ({when:%d.%m.%Y %H:%M:%S})"
+            if content.savepoint or folder is None or not (downloads or is_local(found)):
+                return found, told
+            shutil.rmtree(folder, ignore_errors=True)
+            copy = SavepointFolder(LocalFiles(), str(folder / found.rpartition("/")[2]))
+            copy.make()
+            copy.write(files_of(found), found, metadata.write(content), files_in(content))
+            (folder / SHARED).mkdir()
+            shared = folder_beside(found)
+            paths = [(join(shared, one), str(folder / SHARED / one)) for one in needed_by(content)]
+            copy_files(files_of(found), LocalFiles(), paths)
+            return copy.path, told
+        except FlowyarnError:
+            tries_left -= 1
+            if not tries_left:
+                raise
+
+
+class SharedFolder:
+    """A folder of this user's alone that a cluster's tasks write to. Use it as a context.
+
+    Args:
+        path: where it is made; it is removed at the end.
+    """
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+        self._files = files_of(path)
+
+    def __enter__(self) -> SharedFolder:
+        make_private_folder(self.path)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._files.remove(self.path)
+
+    def bring(self, folder: Path) -> None:
+        """Copy its files into a folder of this machine."""
+        paths = [(join(self.path, one), str(folder / one)) for one in self._files.names(self.path)]
+        copy_files(self._files, LocalFiles(), paths)
+
+
+def open_windows(path: str) -> Iterator[str]:
+    """The windows that a savepoint has records of: a line for each operator that has some.
+
+    Raises:
+        FlowyarnError: it is none, or cannot be read.
+    """
+    for operator in find_savepoint(path)[1].operators:
+        if told := _open_windows(operator):
+            yield f"{operator.uid or operator.name}: {told}"
+
+
+def _open_windows(operator: OperatorMetadata) -> str:
+    # The windows of queries that have timers are process functions, known by their names only.
+    if "Window" not in operator.kind and not operator.name.startswith("WindowAggregate"):
+        return ""
+    sections = [
+        section
+        for subtask in operator.subtasks
+        for section in subtask.sections
+        if section.distribution == KEYED and (section.entries or section.shared)
+    ]
+    times = sorted({section.namespace for section in sections if section.HasField("namespace")})
+    if not times:
+        return "those that its keys had begun" if sections else ""
+    shown = [_time(time_ms) for time_ms in times[:_WINDOWS_SHOWN_MAX]]
+    more = f" and {len(times) - len(shown)} more" if len(times) > len(shown) else ""
+    edge = "end" if operator.kind == "WindowTablesSpec" else "begin"
+    return f"those that {edge} at {', '.join(shown)}{more}"
+
+
+def _time(time_ms: int) -> str:
+    try:
+        time = datetime.fromtimestamp(time_ms / 1000, UTC).replace(tzinfo=None)
+    except (OverflowError, ValueError):  # a program's timestamps need not be times
+        return f"{time_ms} ms"
+    return time.isoformat(" ", "milliseconds" if time_ms % 1000 else "seconds")

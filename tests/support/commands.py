@@ -1,0 +1,76 @@
+"""`flow` as a process of its own, and the programs and files that its tests need."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+from flowyarn.connectors.files.filesystems import list_files
+
+_GUIDES = Path(__file__).parents[2] / "docs" / "guides"
+
+
+def flow(*arguments: object, code: int = 0, said: str = "") -> str:
+    """What a command prints that is told something; it has to end with that code."""
+    command = [sys.executable, "-m", "flowyarn.cli.main", *map(str, arguments)]
+    done = subprocess.run(command, input=said, capture_output=True, text=True, check=False)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def program_of(guide: str) -> str:
+    """The first program of a guide."""
+    return (_GUIDES / guide).read_text().partition("```python\n")[2].partition("```")[0]
+
+
+def write(folder: Path, name: str, records: Iterable[Any]) -> None:
+    """A file with a record a line, as JSON, that is there at once."""
+    folder.mkdir(exist_ok=True)
+    hidden = folder / f".{name}"
+    hidden.write_text("".join(json.dumps(one) + "\n" for one in records))
+    hidden.rename(folder / name)
+
+
+def committed(sink: Path) -> list[str]:
+    """The lines that a job has committed to a folder."""
+    files = [Path(one.path) for one in list_files(str(sink))] if sink.exists() else []
+    return [line for file in files for line in file.read_text().splitlines()]
+
+
+#: Sums up what each shop takes in a minute. Its arguments are the folders to read and to write.
+TAKINGS = """
+import json, sys
+from flowyarn.common import Duration, Encoder, Time, WatermarkStrategy
+from flowyarn.datastream import ProcessWindowFunction, StreamExecutionEnvironment
+from flowyarn.datastream.connectors.file_system import (
+    FileSink, FileSource, RollingPolicy, StreamFormat
+)
+from flowyarn.datastream.window import TumblingEventTimeWindows
+
+class Takings(ProcessWindowFunction):
+    def process(self, key, context, elements):
+        total = sum(one["amount"] for one in elements)
+        yield json.dumps({"shop": key, "minute": context.window().start // 60_000, "total": total})
+
+lines = FileSource.for_record_stream_format(StreamFormat.text_line_format(), sys.argv[1])
+source = lines.monitor_continuously(Duration.of_millis(100)).build()
+sink = FileSink.for_row_format(sys.argv[2], Encoder.simple_string_encoder())
+sink = sink.with_rolling_policy(RollingPolicy.on_checkpoint_rolling_policy()).build()
+timed = WatermarkStrategy.for_monotonous_timestamps()
+timed = timed.with_timestamp_assigner(lambda line, _: json.loads(line)["at"])
+env = StreamExecutionEnvironment.get_execution_environment()
+sales = env.from_source(source, timed, "sales").set_parallelism(1).uid("sales")
+sales = sales.map(json.loads).set_parallelism(1).uid("parsed")
+minutes = sales.key_by(lambda one: one["shop"]).window(TumblingEventTimeWindows.of(Time.minutes(1)))
+minutes.process(Takings()).uid("minutes").sink_to(sink).name("takings").uid("sink")
+env.execute("takings")
+"""
+
+
+def sales(start: int, end: int) -> list[dict[str, int]]:
+    """Records for TAKINGS: one a second, in five shops."""
+    return [{"shop": n % 5, "amount": n, "at": n * 1000} for n in range(start, end)]

@@ -12,7 +12,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+from click.core import ParameterSource
 
+from flowyarn.cli.failed_jobs import folder_of
 from flowyarn.cli.options import (
     ClusterOptions,
     FlowCommand,
@@ -21,13 +23,30 @@ from flowyarn.cli.options import (
     program_options,
 )
 from flowyarn.cli.yarn_options import YarnOptions, run_options
-from flowyarn.errors import ClusterError, FlowyarnError, UsageError
+from flowyarn.errors import FlowyarnError, UsageError
 from flowyarn.system.text import printable
 
 #: Environment variables by which the child process gets its task; see
 #: `flowyarn/deployment/debugger.py`.
 CALL_VARIABLE, ALONE_VARIABLE = "FLOWYARN_FAILED_CALL", "FLOWYARN_CALL_ALONE"
+#: The same for `flowyarn/testing/debugging.py`: the port where an editor is waited for.
+LISTEN_VARIABLE = "FLOWYARN_DEBUG_LISTEN"
 RESULT_SUFFIX = ".result"
+
+#: Options -> those of which one has to be given, too.
+_NEEDS = {
+    "--operator": ("--record",),
+    **dict.fromkeys(("--record", "--key", "--timestamp", "--input"), ("--operator",)),
+    "--since": ("--operator", "--replay"),
+    "--allow": ("--replay",),
+}
+#: Options -> those that would have no meaning beside them.
+_EXCLUDES = {
+    "--operator": ("--replay", "--case", "--list", "--number", "--keep", "--test", "--mask"),
+    "--replay": ("--case", "--list", "--number"),
+    "--list": ("--number", "--keep", "--test", "--mask", "--listen"),
+    "--keep": ("--test", "--listen"),
+}
 
 if TYPE_CHECKING:
     from flowyarn.records.failed_call import FailedCall
@@ -73,6 +92,53 @@ class _DebugCommand(FlowCommand):
     multiple=True,
     help="Put other values into that field; may be given several times.",
 )
+@click.option(
+    "--replay",
+    "replays",
+    is_flag=True,
+    help="Run JOB from its last checkpoint, muted, until a function fails.",
+)
+@click.option(
+    "--allow",
+    "allowed",
+    metavar="HOST",
+    multiple=True,
+    help="With --replay: let functions reach that host, or run that program.",
+)
+@click.option(
+    "--operator",
+    metavar="NAME",
+    help="Give the step of that uid or name a --record, with the state of JOB.",
+)
+@click.option("--record", metavar="JSON", help="That record: JSON, a literal of Python's, or text.")
+@click.option("--key", metavar="JSON", help="Its key; else the program finds that in the record.")
+@click.option(
+    "--timestamp",
+    "timestamp_ms",
+    type=click.IntRange(-(2**62), 2**62),
+    metavar="MS",
+    help="Its event time; else the first moment that is not late.",
+)
+@click.option(
+    "--input",
+    "input_number",
+    type=click.IntRange(1, 2),
+    default=1,
+    metavar="1|2",
+    help="Its input, if the step has two.",
+)
+@click.option(
+    "-s",
+    "--since",
+    metavar="PATH",
+    help="With --operator or --replay: that savepoint or checkpoint.",
+)
+@click.option(
+    "--listen",
+    type=click.IntRange(0, 65535),
+    metavar="PORT",
+    help="Wait for VS Code on that port, in place of pdb; its default is 5678.",
+)
 @click.option("--result", metavar="FILE", hidden=True, help="Where `FailedCall.run` reads it.")
 @program_options
 @cluster_options
@@ -85,6 +151,15 @@ def debug(
     keep: str | None,
     test: str | None,
     masked: tuple[str, ...],
+    replays: bool,
+    allowed: tuple[str, ...],
+    operator: str | None,
+    record: str | None,
+    key: str | None,
+    timestamp_ms: int | None,
+    input_number: int,
+    since: str | None,
+    listen: int | None,
     result: str | None,
     program: ProgramOptions,
     cluster: ClusterOptions,
@@ -92,16 +167,44 @@ def debug(
 ) -> int:
     """Opens pdb where a function of a job has failed, with that record and its key's state.
 
-    JOB is a job's id or name; without it, the job that failed last on this machine. With a PROGRAM
-    behind it, the function is called as the program has it now, and pdb opens if it still fails.
+    JOB is a job's id or name, or the folder of its checkpoints; without it, the job that failed
+    last on this machine. With a PROGRAM behind it, the function is called as the program has it
+    now, and pdb opens if it still fails.
     """
+    from flowyarn.client.failed_calls import calls_of
     from flowyarn.records.failed_call import FailedCall
 
+    _check_options(click.get_current_context())
+    if job is not None and Path(job).is_file():
+        raise UsageError(f"{job} stands where the job is named", hint=f"write flow debug JOB {job}")
+    if test is not None and program.program is None:
+        raise UsageError("a test needs the program", hint=f"flow debug --test {test} JOB job.py")
+    if listen is not None:
+        _check_listens(listen)
+        os.environ[LISTEN_VARIABLE] = str(listen)
     with tempfile.TemporaryDirectory(prefix="flowyarn-debug-") as temporary:
-        calls, folder = _find(job, case, cluster, yarn, Path(temporary))
+        path = Path(temporary, "call")
+        given = path.with_name(path.name + RESULT_SUFFIX)
+        folder: Path | None = None
+        if operator is not None or replays:
+            from flowyarn.cli.debug_state import DebuggedJob
+
+            debugged = DebuggedJob(job, cluster, yarn, Path(temporary))
+            version = _version(program, debugged.program)
+            if operator is not None:
+                said = {"operator": operator, "record": record, "key": key}
+                more = {"timestamp_ms": timestamp_ms, "input_index": input_number - 1}
+                _write(path, debugged.own_record(since, **said, **more))
+                return _call(path, version, cluster, yarn) or int(not given.exists())
+            if (folder := debugged.replay(version, since, allowed)) is None:
+                click.echo("No function fails.")
+                return 0
+        elif case is None:
+            folder = folder_of(job, cluster, yarn, Path(temporary))
+        calls = [Path(case or "")] if folder is None else calls_of(folder)
         if lists:
-            for index, path in enumerate(calls, 1):
-                click.echo(printable(f"{index:>4}  {FailedCall.of_file(path).summary()}"))
+            for index, one in enumerate(calls, 1):
+                click.echo(printable(f"{index:>4}  {FailedCall.of_file(one).summary()}"))
             return 0
         if number > len(calls):
             raise UsageError(f"the job has {len(calls)} calls", hint="--list shows them")
@@ -113,21 +216,8 @@ def debug(
             return 0
         for line in call.describe():
             click.echo(printable(line))
-        sys.stdout.flush()
-        path = Path(temporary, "call")
         _write(path, call.text)
-        if test is not None and program.program is None:
-            raise UsageError(
-                "a test needs the program", hint=f"flow debug --test {test} JOB job.py"
-            )
-        if program.program or program.module or program.python:
-            code = _with_program(path, program, cluster, yarn, alone=result is not None)
-        elif folder is None:
-            raise UsageError("a case needs the program", hint=f"flow debug --case {case} job.py")
-        else:
-            command = [sys.executable, "-P", "-m", "flowyarn.deployment.debugger"]
-            code = subprocess.run([*command, str(path), str(folder)], check=False).returncode
-        given = path.with_name(path.name + RESULT_SUFFIX)
+        code = _call(path, _version(program, folder), cluster, yarn, alone=result is not None)
         if result is not None and given.exists():
             shutil.copyfile(given, result)
         if test is not None:
@@ -135,79 +225,91 @@ def debug(
     return code
 
 
-def _find(
-    job: str | None, case: str | None, cluster: ClusterOptions, yarn: YarnOptions, temporary: Path
-) -> tuple[list[Path], Path | None]:
-    """The calls of the job that is meant, and the folder of its program, if there is one.
+def _check_options(context: click.Context) -> None:
+    """See that each option that is given has a meaning beside the others.
 
     Raises:
-        FlowyarnError: there is none.
+        UsageError: one has none.
     """
-    from flowyarn.client.failed_calls import calls_of
+    given = {
+        max(one.opts, key=len)
+        for one in context.command.params
+        if context.get_parameter_source(one.name or "") is ParameterSource.COMMANDLINE
+    }
+    for name, needed in _NEEDS.items():
+        if name in given and given.isdisjoint(needed):
+            raise UsageError(f"{name} needs {' or '.join(needed)}", hint="see flow debug --help")
+    for name, excluded in _EXCLUDES.items():
+        if name in given and (both := given.intersection(excluded)):
+            raise UsageError(f"{name} does not go with {min(both)}", hint="leave one of them out")
 
-    if case is not None:
-        return [Path(case)], None
-    if job is not None and Path(job).is_file():
-        raise UsageError(f"{job} stands where the job is named", hint=f"write flow debug JOB {job}")
-    folder = folder_of(job, cluster, yarn, temporary)
-    return calls_of(folder), folder
 
-
-def folder_of(job: str | None, cluster: ClusterOptions, yarn: YarnOptions, temporary: Path) -> Path:
-    """The folder with a job's calls and program, on this machine or brought into `temporary`.
+def _check_listens(port: int) -> None:
+    """See that an editor can be waited for, before a replay has taken its time.
 
     Raises:
-        FlowyarnError: there is none.
+        FlowyarnError: debugpy is missing or too old, or the port is taken.
     """
-    from flowyarn.client.failed_calls import find_local
+    import socket
 
-    is_named = cluster.jobmanager or cluster.target or yarn.application_id
-    folder = None if is_named else find_local(job)
+    try:
+        from debugpy import trigger_exception_handler  # noqa: F401
+    except ImportError as error:
+        raise FlowyarnError(
+            "--listen needs the package debugpy, 1.8.23 or newer",
+            hint="pip install 'flowyarn[debug]'",
+        ) from error
+    try:
+        socket.create_server(("127.0.0.1", port)).close()
+    except OSError as error:
+        raise FlowyarnError(
+            f"--listen: port {port} cannot be had: {os.strerror(error.errno or 0)}",
+            hint="name another one; with 0 a free one is taken",
+        ) from error
+
+
+def _version(program: ProgramOptions, folder: Path | None) -> ProgramOptions | Path:
+    """The program that is named, else the deployed one in a folder.
+
+    Raises:
+        UsageError: there is neither.
+    """
+    if program.program or program.module or program.python:
+        return program
     if folder is None:
-        if job is None:
-            raise UsageError(
-                "no function has failed on this machine",
-                hint="name the job: flow debug JOB; `flow list -a` shows those of a cluster",
-            )
-        folder = _bring(job, cluster, yarn, temporary / "job")
+        raise UsageError(
+            "the program is missing",
+            detail="a case has none, nor has a job that ended without a failure of a function",
+            hint="name it at the end of the command: flow debug ... job.py",
+        )
     return folder
 
 
-def _bring(job: str, cluster: ClusterOptions, yarn: YarnOptions, folder: Path) -> Path:
-    """Have a job's calls and program in a folder: from its cluster, or what that has left on HDFS.
-
-    Raises:
-        FlowyarnError: neither has them.
-    """
-    from flowyarn.cli.targets import cluster_client, find_target
-    from flowyarn.client.failed_calls import fetch, unpack
-
-    try:
-        return fetch(cluster_client(cluster, yarn), job, folder)
-    except ClusterError:
-        from flowyarn.deployment.yarn.yarn_cluster import failed_calls_of_ended
-
-        values = find_target(replace(cluster, target="local", jobmanager=None)).configuration
-        if (archive := failed_calls_of_ended(values, job)) is None:
-            raise
-        return unpack(archive, folder)
-
-
-def _with_program(
-    path: Path, program: ProgramOptions, cluster: ClusterOptions, yarn: YarnOptions, *, alone: bool
+def _call(
+    path: Path,
+    version: ProgramOptions | Path,
+    cluster: ClusterOptions,
+    yarn: YarnOptions,
+    *,
+    alone: bool = False,
 ) -> int:
-    """Make the call with a program as it is now; the exit code.
+    """Make the call of a file in a child process; its exit code.
 
     Args:
+        version: the program as it is now, or the folder of the deployed one.
         alone: nobody is there to debug it.
     """
     from flowyarn.cli.launch import launch
 
+    sys.stdout.flush()
+    if isinstance(version, Path):
+        command = [sys.executable, "-P", "-m", "flowyarn.deployment.debugger"]
+        return subprocess.run([*command, str(path), str(version)], check=False).returncode
     os.environ[CALL_VARIABLE] = str(path)
     if alone:
         os.environ[ALONE_VARIABLE] = "1"
     local = replace(cluster, target="local", jobmanager=None)
-    return launch(program, local, yarn, plan_only="text")
+    return launch(version, local, yarn, plan_only="text")
 
 
 def _write_test(path: Path, call: FailedCall, program: ProgramOptions, given: str | None) -> None:

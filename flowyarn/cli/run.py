@@ -93,7 +93,7 @@ def run(
         extra["execution.state-recovery.claim-mode"] = claim_mode
     if replay is None:
         return launch(program, cluster, yarn, extra)
-    from flowyarn.cli.debug import folder_of
+    from flowyarn.cli.failed_jobs import folder_of
 
     with tempfile.TemporaryDirectory(prefix="flowyarn-replay-") as temporary:
         folder = folder_of(replay, cluster, yarn, Path(temporary))

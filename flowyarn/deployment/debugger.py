@@ -16,11 +16,13 @@ from typing import TYPE_CHECKING
 from flowyarn.client.job import build_job
 from flowyarn.errors import FlowyarnError
 from flowyarn.records.failed_call import FailedCall
+from flowyarn.records.literals import read_literals
 from flowyarn.system.error_text import describe
 from flowyarn.system.standard_streams import say
-from flowyarn.testing.call_again import call_again
+from flowyarn.testing.call_again import CallAgain, call_again
 from flowyarn.testing.debugging import call_and_debug
 from flowyarn.testing.deployed_program import DeployedProgram
+from flowyarn.testing.own_record import Given, OwnRecord
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
 if TYPE_CHECKING:
@@ -40,13 +42,18 @@ def debug_call(
     """Make the call of a file again, in a job; whether it went well.
 
     Args:
-        path: the file. What the call gives is written beside it.
+        path: the file: a failed call, or a `Given`. What the call gives is written beside it.
         graph, blob, files: see `call_again`.
 
     Raises:
         FlowyarnError: the job has no such function, or the file is no failed call.
     """
-    call = call_again(FailedCall(path.read_text()), graph, blob, files)
+    said = read_literals(path.read_text())
+    call: CallAgain | OwnRecord
+    if "savepoint" in said:
+        call = OwnRecord(Given(**said), graph, blob, files)
+    else:
+        call = call_again(FailedCall(said), graph, blob, files)
     went_well, result = call_and_debug(call, debugs=ALONE_VARIABLE not in os.environ)
     if went_well:
         path.with_name(path.name + RESULT_SUFFIX).write_text(repr(result))

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import traceback
 from pdb import Pdb
 from types import FrameType, TracebackType
-from typing import Any
+from typing import Any, Final
 
 from flowyarn.errors import FlowyarnError
 from flowyarn.records.literals import plain
 from flowyarn.system.text import printable, short
 from flowyarn.testing.call_again import CallAgain
-from flowyarn_engine.taskmanager.failures import is_ours, user_traceback, users_call
+from flowyarn.testing.own_record import OwnRecord
+from flowyarn_engine.taskmanager.failures import is_ours, is_users, user_traceback, users_call
+
+#: The environment variable with the port where an editor is waited for, in place of pdb.
+LISTEN_VARIABLE: Final = "FLOWYARN_DEBUG_LISTEN"
 
 
 class _AtUsersLine(Pdb):
@@ -28,14 +33,7 @@ class _AtUsersLine(Pdb):
             self.curframe_locals = self.curframe.f_locals
 
 
-def is_users(frame: FrameType) -> bool:
-    """Whether a frame is of the user's own code, and of no library."""
-    filename = frame.f_code.co_filename
-    library = filename.startswith((sys.base_prefix, sys.prefix)) or "site-packages" in filename
-    return not (library or is_ours(filename))
-
-
-def call_and_debug(call: CallAgain, debugs: bool = True) -> tuple[bool, Any]:
+def call_and_debug(call: CallAgain | OwnRecord, debugs: bool = True) -> tuple[bool, Any]:
     """Make a call again; where it fails, open pdb there, else print what it gives.
 
     Args:
@@ -68,6 +66,28 @@ def _debug(error: Exception) -> None:
     while trace is not None and trace.tb_next and is_ours(trace.tb_frame.f_code.co_filename):
         trace = trace.tb_next
     sys.stdout.flush()
+    if port := os.environ.get(LISTEN_VARIABLE):
+        _wait_for_editor(int(port), error.with_traceback(trace))
+        return
     debugger = _AtUsersLine()
     debugger.reset()
     debugger.interaction(None, trace)
+
+
+def _wait_for_editor(port: int, error: Exception) -> None:
+    """Let an editor open where the error was raised, once one has come.
+
+    Raises:
+        FlowyarnError: the port is taken.
+    """
+    # debugpy would warn that it cannot set breakpoints in Python's frozen modules.
+    os.environ.setdefault("PYDEVD_DISABLE_FILE_VALIDATION", "1")
+    import debugpy
+
+    try:
+        _, port = debugpy.listen(("127.0.0.1", port))
+    except RuntimeError as cause:
+        raise FlowyarnError(f"--listen: port {port} cannot be had", detail=str(cause)) from cause
+    print(f"Waiting for an editor on localhost:{port} ...", flush=True)
+    debugpy.wait_for_client()
+    debugpy.trigger_exception_handler(error, as_uncaught=False)

@@ -327,6 +327,31 @@ def flow(*arguments: str, said: str = "") -> str:
     return shown.decode().replace("\r\n", "\n")
 
 
+#: Kinds of failure -> what is asked of pdb, and what it answers.
+ASKED = {
+    "map": ("value['at'], self.seen[:3]", "(9000, [1, 2, 3])"),
+    "filter": ("one['card'], one['at']", "('c1', 9000)"),
+    "process": ("list(self.last.get()), self.paid.value()", "([1, 4, 7], 12)"),
+    "second input": ("value['at'] + 1", "9001"),
+    "timer": ("timestamp, ctx.get_current_key()", "(2001, 'c2')"),
+    "aggregate": ("'total', accumulator.total", "('total', 12)"),
+    "join": ("left['card'], right['at']", "('c1', 9000)"),
+    "async": ("value['at'] + 1", "9001"),
+    "SQL function": ("amount, day", "(0, None)"),
+    "SQL aggregate": ("value, accumulator[0] > 2", "(0, True)"),
+}
+
+
+@pytest.mark.parametrize("kind", ASKED)
+def test_the_command_alone_opens_pdb_at_the_failing_line(kind: str, run_folder: Path) -> None:
+    failed(kind)
+    question, answer = ASKED[kind]
+    shown = flow("debug", said=f"p {question}\nq\n")
+    file, line = re.findall(r"line +(\S+), line (\d+)", shown)[0]
+    assert file == __file__ and f"> {file}({line})" in shown
+    assert f"{answer}\n" in shown.partition("(Pdb)")[2]
+
+
 def test_a_failure_is_debugged_mended_and_kept_as_a_test(
     run_folder: Path, tmp_path: Path, refunds: str
 ) -> None:

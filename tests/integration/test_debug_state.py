@@ -1,0 +1,207 @@
+"""`flow debug` with the state of a job, and with an editor in place of pdb."""
+
+from __future__ import annotations
+
+import json
+import random
+import re
+import shutil
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import psutil
+import pytest
+from commands import TAKINGS, committed, flow, program_of, sales, write
+from processes import await_condition
+from standalone import StandaloneCluster
+
+from flowyarn.client.failed_calls import find_local
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture(scope="module")
+def where(start_cluster_of_module: Callable[..., StandaloneCluster]) -> tuple[str, str]:
+    """The options that name a cluster."""
+    return "-m", f"localhost:{start_cluster_of_module(task_managers=1, slots=4).rest_port}"
+
+
+def test_a_running_job_gets_a_record_and_is_replayed(
+    where: tuple[str, str], tmp_path: Path
+) -> None:
+    """Its checkpoints are RocksDB's own files, and each is deleted after a tenth of a second."""
+    program, source, sink = (tmp_path / name for name in ("balances.py", "payments", "balances"))
+    program.write_text(program_of("rehearsing.md"))
+    rng = random.Random(1)
+    some = [{"id": n, "account": rng.randrange(9), "amount": rng.randrange(99)} for n in range(999)]
+    balances = [sum(one["amount"] for one in some if one["account"] == n) for n in range(9)]
+    write(source, "a", some)
+    options = [
+        *("-d", "-p", 3, "-D", "execution.checkpointing.interval=100ms"),
+        *("-D", "state.backend.type=rocksdb", "-D", "execution.checkpointing.incremental=true"),
+    ]
+    job_id = flow("run", *where, *options, program, source, sink).partition("JobID ")[2][:32]
+    await_condition(lambda: len(committed(sink)) == len(some), 60, 0.05)
+
+    step = "debug", *where, "balances", "--operator", "balance", "--record"
+    told = flow(*step, '{"id": -1, "account": 2, "amount": 1000}')
+    assert f"balance = {balances[2]}\n" in told and f'"balance": {balances[2] + 1000}' in told
+    told = flow(*step, "{'id': -1}", "--key", 3, said="p self.balance.value()\nq\n", code=1)
+    assert "KeyError: 'amount'" in told and f"(Pdb) {balances[3]}\n" in told
+
+    # The function changes the state before it fails for want of an id.
+    write(source, "b", [{"id": 1000, "account": 4, "amount": 7}, {"account": 4, "amount": 1}])
+    replay = "debug", *where, "--replay", "balances"
+    told = flow(*replay, said="p balance\nq\n")
+    assert f"balance = {balances[4] + 7}\n" in told and f"(Pdb) {balances[4] + 8}\n" in told
+    program.write_text(program.read_text().replace('value["id"]', 'value.get("id")'))
+    assert "No function fails" in flow(*replay, program, source, sink)
+    assert not any('"id": null' in line for line in committed(sink)), "a replay is muted"
+    flow("cancel", *where, job_id)
+
+
+def test_a_window_of_a_job_without_checkpoints(where: tuple[str, str], tmp_path: Path) -> None:
+    program, source, sink = (tmp_path / name for name in ("takings.py", "sales", "takings"))
+    program.write_text(TAKINGS)
+    write(source, "a", sales(0, 90))
+    flow("run", *where, "-d", program, source, sink)
+    # The first minute is over when its five rows are written; nothing commits them.
+    await_condition(
+        lambda: sum(len(one.read_text().splitlines()) for one in sink.glob(".*")) == 5, 60, 0.05
+    )
+
+    step = "debug", *where, "takings", "--operator"
+    told = flow(*step, "minutes", "--record", '{"shop": 2, "amount": 1000}')
+    total = 1000 + sum(one["amount"] for one in sales(60, 90) if one["shop"] == 2)
+    assert f"gives     {[json.dumps({'shop': 2, 'minute': 1, 'total': total})]}" in told
+    for arguments, error in [
+        (("minute", "--record", "1"), "no operator 'minute'\nit has 'sales', 'parsed', 'minutes'"),
+        (("minutes", "--record", '{"amount": 1}'), "finds no key in {'amount': 1}"),
+        (("sink", "--record", "1"), "sink is a sink"),
+    ]:
+        told = flow(*step, *arguments, code=1)
+        assert error in told and "Traceback" not in told
+
+
+def test_a_failed_job_leaves_its_program_with_its_checkpoint(tmp_path: Path) -> None:
+    """It has run embedded. In the end the machine has forgotten it, as a pod does."""
+    program, source, sink = (tmp_path / name for name in ("balances.py", "payments", "balances"))
+    text = program_of("rehearsing.md")
+    program.write_text(text.replace('execute("balances")', 'execute("gone")'))
+    write(source, "a", [{"id": 1, "account": "a7", "amount": 5}])
+    options = [
+        *("-t", "local", "-D", "execution.checkpointing.interval=100ms"),
+        *("-D", "restart-strategy.type=none", "-D", f"execution.checkpointing.dir={tmp_path}/kept"),
+    ]
+    command = [sys.executable, "-m", "flowyarn.cli.main", "run", *options, program, source, sink]
+    with ended(subprocess.Popen(command, stderr=subprocess.DEVNULL, text=True)) as process:
+        await_condition(lambda: committed(sink), 60, 0.05)
+        write(source, "b", [{"id": 2, "account": "a7"}])
+        assert process.wait(60) == 1
+    program.unlink()
+    told = flow("debug", "--replay", "gone", said="p self.balance.value()\nq\n")
+    assert re.search(r"since \S+/chk-\d+", told) and "(Pdb) 5\n" in told
+
+    shutil.rmtree(str(find_local("gone")))
+    (folder,) = (tmp_path / "kept").iterdir()
+    assert (folder / "failed-calls").stat().st_mode & 0o077 == 0
+    told = flow("debug", folder, said="p value['id'], self.balance.value()\nq\n")
+    assert "-> balance = (self.balance" in told and "(Pdb) (2, 5)\n" in told
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        ("--key 1", "--key needs --operator"),
+        ("--since /x", "--since needs --operator or --replay"),
+        ("--replay --operator a --record 1", "--operator does not go with --replay"),
+    ],
+)
+def test_options_without_a_meaning_are_refused(arguments: str, error: str) -> None:
+    assert error in flow("debug", "job", *arguments.split(), code=2)
+
+
+@contextmanager
+def ended(process: subprocess.Popen[str]) -> Iterator[subprocess.Popen[str]]:
+    """Let no process outlive a test that fails."""
+    with process:
+        try:
+            yield process
+        finally:
+            if process.poll() is None:
+                for child in psutil.Process(process.pid).children(recursive=True):
+                    child.kill()
+                process.kill()
+
+
+class Editor:
+    """The part of the Debug Adapter Protocol that an editor needs to show where a program stands.
+
+    Args:
+        port: where the program listens.
+    """
+
+    def __init__(self, port: int) -> None:
+        self._socket = socket.create_connection(("127.0.0.1", port), timeout=60)
+        self._file = self._socket.makefile("rb")
+        self._number = 0
+
+    def close(self) -> None:
+        self._file.close()
+        self._socket.close()
+
+    def begin(self, command: str, **arguments: Any) -> None:
+        self._number += 1
+        said = {"seq": self._number, "type": "request", "command": command, "arguments": arguments}
+        text = json.dumps(said).encode()
+        self._socket.sendall(b"Content-Length: %d\r\n\r\n%s" % (len(text), text))
+
+    def ask(self, command: str, **arguments: Any) -> dict[str, Any]:
+        self.begin(command, **arguments)
+        return self.wait_for("response", command)
+
+    def wait_for(self, kind: str, name: str) -> dict[str, Any]:
+        """The body of the next such message."""
+        for message in self._messages():
+            if message["type"] == kind and name in (message.get("event"), message.get("command")):
+                assert message.get("success", True), message
+                return dict(message.get("body") or {})
+        raise AssertionError(f"no {name} came")
+
+    def _messages(self) -> Iterator[dict[str, Any]]:
+        while header := self._file.readline():
+            self._file.readline()
+            yield json.loads(self._file.read(int(header.split(b":")[1])))
+
+
+def test_an_editor_opens_at_the_failing_line(tmp_path: Path) -> None:
+    program = tmp_path / "refunds.py"
+    program.write_text(program_of("debugging.md"))
+    subprocess.run([sys.executable, program], capture_output=True, check=False)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        told = flow("debug", "--listen", taken.getsockname()[1], "refund-alerts", code=1)
+    assert "cannot be had" in told and "Traceback" not in told
+    command = [sys.executable, "-m", "flowyarn.cli.main", "debug", "--listen", "0", "refund-alerts"]
+    with ended(subprocess.Popen(command, stdout=subprocess.PIPE, text=True)) as process:
+        assert process.stdout is not None
+        waits = next(line for line in process.stdout if line.startswith("Waiting"))
+        port = int(waits.partition("localhost:")[2].split()[0])
+        editor = Editor(port)
+        editor.ask("initialize", adapterID="test", pathFormat="path")
+        editor.begin("attach", type="debugpy", connect={"host": "localhost", "port": port})
+        editor.wait_for("event", "initialized")
+        editor.begin("configurationDone")
+        thread = editor.wait_for("event", "stopped")["threadId"]
+        frame = editor.ask("stackTrace", threadId=thread)["stackFrames"][0]
+        assert frame["source"]["path"] == str(program)
+        assert "total / count" in program.read_text().splitlines()[frame["line"] - 1]
+        told = editor.ask("evaluate", expression="total, count", frameId=frame["id"])
+        assert told["result"] == "(0.0, 0)"
+        editor.begin("continue", threadId=thread)
+        assert process.wait(60) == 0
+        editor.close()

@@ -197,6 +197,11 @@ def debug(
                 _write(path, debugged.own_record(since, **said, **more))
                 return _call(path, version, cluster, yarn) or int(not given.exists())
             if (folder := debugged.replay(version, since, allowed)) is None:
+                if keep or test:
+                    raise FlowyarnError(
+                        "no function fails, so there is no call to write down",
+                        hint="replay the deployed program with --keep FILE, then go on with --case",
+                    )
                 click.echo("No function fails.")
                 return 0
         elif case is None:

@@ -23,6 +23,7 @@ from flowyarn.cli.options import (
 from flowyarn.cli.upgrades import build_submission, refuse_clusters_of_one_job, timeout_option
 from flowyarn.cli.yarn_options import YarnOptions, run_options
 from flowyarn.errors import ProgramError, UsageError
+from flowyarn.system.termination import ending_in_order
 
 if TYPE_CHECKING:
     from flowyarn.cli.trial_runs import Version
@@ -172,7 +173,7 @@ def rehearse_program(
         _check_promotes(against, cluster, yarn)
     if on_cluster:
         refuse_clusters_of_one_job(cluster, yarn, "--on-cluster")
-    with tempfile.TemporaryDirectory(prefix="flowyarn-rehearse-") as temporary:
+    with ending_in_order(), tempfile.TemporaryDirectory(prefix="flowyarn-rehearse-") as temporary:
         folder = Path(temporary) if keep is None else _empty(Path(keep))
         old: Version
         if Path(against).is_file():

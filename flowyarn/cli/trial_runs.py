@@ -27,12 +27,15 @@ from flowyarn.cli.upgrades import build_submission
 from flowyarn.cli.yarn_options import YarnOptions
 from flowyarn.client.failed_calls import unpack
 from flowyarn.client.job_client import RestJobClient
+from flowyarn.common.completable_future import CompletableFuture
 from flowyarn.common.configuration import Configuration
+from flowyarn.common.job_execution_result import JobExecutionResult
 from flowyarn.config.options import CLIENT_HEARTBEAT_INTERVAL
 from flowyarn.connectors.files.filesystems import join
 from flowyarn.deployment.trial import ROWS_SUFFIX, TRIAL_VARIABLE, Trial
-from flowyarn.errors import FlowyarnError, JobFailedError, ProgramError
+from flowyarn.errors import ClusterUnreachableError, FlowyarnError, JobFailedError, ProgramError
 from flowyarn.system.ids import random_id
+from flowyarn.system.text import printable
 from flowyarn_engine.entrypoint.job_state import SharedFolder
 from flowyarn_engine.graph.job_file import read_job
 from flowyarn_engine.graph.rehearsed import NOTES_SUFFIX, REHEARSAL_VARIABLE, Notes
@@ -42,6 +45,10 @@ Version = ProgramOptions | Path
 
 #: The file in the folder of a run with what its child process has printed.
 _LOG_FILE: Final = "log"
+#: How often a job on the cluster is asked what it waits for (s).
+_LOOK_S: Final = 3.0
+#: How long Ctrl-C waits for the cancellation of such a job (s).
+_CANCEL_S: Final = 30.0
 
 
 @dataclass(frozen=True)
@@ -160,15 +167,36 @@ class Trials:
         interval = Configuration(dict(graph.configuration)).get(CLIENT_HEARTBEAT_INTERVAL)
         job.stay_in_touch(interval.to_seconds())
         click.echo(f"{name}: job {graph.job_id} is on the cluster ...")
+        end = job.get_job_execution_result()
         try:
-            job.get_job_execution_result().result()
+            _wait(job, end)
         except JobFailedError as error:
             return str(error)
         except KeyboardInterrupt:
-            with suppress(FlowyarnError):  # the job may have ended by itself
-                job.cancel().result()
+            # The job's end is waited for, since its tasks write notes into the folder until then.
+            with suppress(FlowyarnError, TimeoutError):
+                job.cancel().result(_CANCEL_S)
+                end.result(_CANCEL_S)
             raise
         return None
+
+
+def _wait(job: RestJobClient, end: CompletableFuture[JobExecutionResult]) -> None:
+    """Wait for a job's end, and say so if it lacks slots.
+
+    Raises:
+        FlowyarnError: it has not finished.
+    """
+    told = ""
+    while True:
+        with suppress(TimeoutError):
+            end.result(_LOOK_S)
+            return
+        with suppress(ClusterUnreachableError):  # `end` tells if the JobManager does not come back
+            waiting = job.progress().waiting
+            if waiting and waiting != told:
+                click.echo(printable(f"  {waiting}"))
+            told = waiting
 
 
 def _take_notes(folder: Path) -> list[Notes]:

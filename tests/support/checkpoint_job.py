@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from checkpoint_cases import Place
+from commands import flow
 from processes import await_condition
 
 from flowyarn.common import RestartStrategies, Types
@@ -15,6 +16,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.functions import KeyedProcessFunction
 from flowyarn.datastream.state import ValueStateDescriptor
+from flowyarn.errors import JobFailedError
 
 NUMBERS = 50_000
 
@@ -40,6 +42,11 @@ class Count(KeyedProcessFunction):
         yield f"{value} {self.count.value()}"
 
 
+def has_checkpoint(place: Place, job: str) -> bool:
+    names = [name for name in place.files.names(job) if name.startswith("chk-")]
+    return any("_metadata" in place.files.names(f"{job}/{name}") for name in names)
+
+
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 def test_a_job_goes_on_from_its_checkpoint(place: Place, tmp_path: Path, backend: str) -> None:
     checkpoints, out = place.path("jobs"), tmp_path / "out"
@@ -56,15 +63,33 @@ def test_a_job_goes_on_from_its_checkpoint(place: Place, tmp_path: Path, backend
     numbers.key_by(lambda _: 0).process(Count(tmp_path)).write_as_text(str(out))
     client = env.execute_async("counts")
     job = f"{checkpoints}/{client.get_job_id()}"
-
-    def is_complete() -> bool:
-        names = place.files.names(job)
-        return any("_metadata" in place.files.names(f"{job}/{name}") for name in names)
-
-    await_condition(is_complete, 60)
+    await_condition(lambda: has_checkpoint(place, job), 60)
     (tmp_path / "fail").touch()
     client.get_job_execution_result().result(100)
     [restart] = client.progress().last_restarts
     assert restart.checkpoint_id
     assert out.read_text().splitlines() == [f"{n} {n + 1}" for n in range(NUMBERS)]
     await_condition(lambda: place.files.names(checkpoints) == [])
+
+
+def test_a_failed_job_is_debugged_from_its_checkpoints(place: Place, tmp_path: Path) -> None:
+    checkpoints = place.path("jobs")
+    options = Configuration()
+    options.set_string("execution.checkpointing.dir", checkpoints)
+    options.set_string("execution.checkpointing.data-inline-threshold", "0")
+    env = StreamExecutionEnvironment.get_execution_environment(options)
+    env.set_parallelism(1)
+    env.enable_checkpointing(100)
+    env.set_restart_strategy(RestartStrategies.no_restart())
+    numbers = env.generate_sequence(0, NUMBERS - 1)
+    numbers.key_by(lambda _: 0).process(Count(tmp_path)).uid("counts").print()
+    client = env.execute_async("counts")
+    job = f"{checkpoints}/{client.get_job_id()}"
+    await_condition(lambda: has_checkpoint(place, job), 60)
+    (tmp_path / "fail").touch()
+    with pytest.raises(JobFailedError, match="once"):
+        client.get_job_execution_result().result(100)
+    await_condition(lambda: place.files.exists(f"{job}/failed-calls/job.zip"))
+    told = flow("debug", job, "--operator", "counts", "--record", 7)
+    assert f"the state of {job}/chk-" in told and "gives     ['7 " in told
+    assert f"Everything since {job}/chk-" in flow("debug", job, "--replay")

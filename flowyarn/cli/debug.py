@@ -137,7 +137,7 @@ class _DebugCommand(FlowCommand):
     "--listen",
     type=click.IntRange(0, 65535),
     metavar="PORT",
-    help="Wait for VS Code on that port, in place of pdb; its default is 5678.",
+    help="Wait for VS Code on that port (it suggests 5678), in place of pdb.",
 )
 @click.option("--result", metavar="FILE", hidden=True, help="Where `FailedCall.run` reads it.")
 @program_options

@@ -18,6 +18,7 @@ from flowyarn.client.kept_state import NO_INTERVAL_MS, kept_state
 from flowyarn.client.operations import carry_out
 from flowyarn.client.rest_client import RestClient
 from flowyarn.common.job_status import JobStatus
+from flowyarn.connectors.files.filesystems import absolute
 from flowyarn.errors import ClusterError, FlowyarnError, ProgramError, StateError, UsageError
 from flowyarn.system.text import printable
 from flowyarn_engine.entrypoint.job_state import job_folder, last_checkpoint, steady
@@ -82,7 +83,7 @@ class DebuggedJob:
             given: its other fields.
 
         Raises:
-            FlowyarnError: the job has no state, or that cannot be read.
+            FlowyarnError: the job has no state.
         """
         path = since or self._newest(of_now=True)
         if not path:
@@ -91,9 +92,7 @@ class DebuggedJob:
                 hint="--since names a savepoint; a job that runs with "
                 "execution.checkpointing.interval leaves its last checkpoint when it fails",
             )
-        savepoint, told = steady(path, self._temporary / "state", downloads=False)
-        click.echo(printable(f"With the state of {told}:"))
-        return repr({**given, "savepoint": savepoint})
+        return repr({**given, "savepoint": absolute(path), "copy": str(self._temporary / "state")})
 
     def replay(self, version: Version, since: str | None, allowed: tuple[str, ...]) -> Path | None:
         """Run a version to where the input ends now, muted, until a function fails.

@@ -52,7 +52,7 @@ def _bring(job: str, cluster: ClusterOptions, yarn: YarnOptions, folder: Path) -
     Raises:
         FlowyarnError: neither has them.
     """
-    from flowyarn.cli.targets import cluster_client, find_target
+    from flowyarn.cli.targets import LOCAL, cluster_client, find_target
     from flowyarn.client.failed_calls import fetch, unpack
 
     try:
@@ -63,7 +63,7 @@ def _bring(job: str, cluster: ClusterOptions, yarn: YarnOptions, folder: Path) -
         values = find_target(replace(cluster, target="local", jobmanager=None)).configuration
         if (archive := failed_calls_of_ended(values, job)) is not None:
             return unpack(archive, folder)
-        if error.message.startswith("no cluster is named"):
+        if not names_cluster(cluster, yarn) and find_target(cluster, yarn).name == LOCAL:
             raise ClusterError(
                 f"no job {job} has failed on this machine, and no cluster is named",
                 hint="name its cluster with -m host:port, or the folder of its checkpoints",

@@ -50,10 +50,10 @@ def debug_call(
     """
     said = read_literals(path.read_text())
     call: CallAgain | OwnRecord
-    if "savepoint" in said:
-        call = OwnRecord(Given(**said), graph, blob, files)
-    else:
+    if "error" in said:  # every failed call has one, so a stranger's case is never a `Given`
         call = call_again(FailedCall(said), graph, blob, files)
+    else:
+        call = OwnRecord(Given(**said), graph, blob, files)
     went_well, result = call_and_debug(call, debugs=ALONE_VARIABLE not in os.environ)
     if went_well:
         path.with_name(path.name + RESULT_SUFFIX).write_text(repr(result))

@@ -1,6 +1,6 @@
 """A record of somebody's own, for a step of a job with the state that its key really has.
 
-The step runs here, alone. Of a checkpoint only the key's group is kept.
+The step runs here, alone. Of a checkpoint only the files are read that have the key's group.
 """
 
 from __future__ import annotations
@@ -9,6 +9,8 @@ import json
 from array import array
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext, suppress
+from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 from msgspec import Struct
@@ -29,8 +31,10 @@ from flowyarn.system.clock import ManualClock, SystemClock
 from flowyarn.system.cloudpickle_io import loads
 from flowyarn.system.text import printable, short
 from flowyarn.testing.harness import OperatorHarness
+from flowyarn_engine.checkpoint.metadata_pb2 import KEYED, CheckpointMetadata
 from flowyarn_engine.checkpoint.restore import Restore
 from flowyarn_engine.checkpoint.savepoint_folder import find_savepoint
+from flowyarn_engine.entrypoint.job_state import steady
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph, JobVertex, OperatorDescriptor
 from flowyarn_engine.keys.groups import MAX_PARALLELISM_DEFAULT_MIN, key_group
 from flowyarn_engine.keys.usable import usable
@@ -52,7 +56,8 @@ class Given(Struct, frozen=True, kw_only=True):
     """What `flow debug --operator` was told.
 
     Attributes:
-        savepoint: the savepoint or checkpoint with the state.
+        savepoint: the savepoint or checkpoint with the state, or the folder of a job's.
+        copy: the folder that a checkpoint is copied to, as far as it is needed.
         operator: the step's uid, name or id.
         record: as it was typed.
         key: as it was typed; None: the program tells the record's key.
@@ -61,6 +66,7 @@ class Given(Struct, frozen=True, kw_only=True):
     """
 
     savepoint: str
+    copy: str
     operator: str
     record: str
     key: str | None = None
@@ -140,10 +146,11 @@ class OwnRecord:
         self, vertex: JobVertex, operator: OperatorDescriptor
     ) -> tuple[int, int, list[Piece] | None, int | None]:
         """The key's group, how many there are, what is in it, and how far event time had come."""
-        folder, content = find_savepoint(self._given.savepoint)
-        known = next((one for one in content.operators if one.id == operator.id), None)
-        groups = (known and known.max_parallelism) or MAX_PARALLELISM_DEFAULT_MIN
-        group = key_group(self._key, groups) if self._keyed else 0
+        narrow = partial(self._narrow, operator.id)
+        path, told = steady(self._given.savepoint, Path(self._given.copy), narrow)
+        print(printable(f"With the state of {told}:"))
+        folder, content = find_savepoint(path)
+        group, groups = self._group(operator.id, content)
         # Each group gets a subtask of its own here, which keeps nothing of the other groups.
         alone = JobGraph(allow_non_restored_state=True)
         one = alone.vertices.add(
@@ -157,6 +164,22 @@ class OwnRecord:
         is_timed = restore.HasField("watermark") and restore.watermark != MAX_WATERMARK
         pieces = list(read_state(restore, nullcontext())[operator.id])
         return group, groups, pieces, restore.watermark if is_timed else None
+
+    def _group(self, operator_id: str, content: CheckpointMetadata) -> tuple[int, int]:
+        """The key's group in a checkpoint, and how many there are."""
+        known = (one.max_parallelism for one in content.operators if one.id == operator_id)
+        groups = next(known, 0) or MAX_PARALLELISM_DEFAULT_MIN
+        return key_group(self._key, groups) if self._keyed else 0, groups
+
+    def _narrow(self, operator_id: str, content: CheckpointMetadata) -> None:
+        """Remove the state of other operators and groups from a checkpoint's metadata."""
+        group, _ = self._group(operator_id, content)
+        for operator in content.operators:
+            for subtask in operator.subtasks:
+                for index, one in reversed(list(enumerate(subtask.sections))):
+                    has_group = one.first_key_group <= group <= one.last_key_group
+                    if operator.id != operator_id or (one.distribution == KEYED and not has_group):
+                        del subtask.sections[index]
 
     def __enter__(self) -> OwnRecord:
         self._open(self._harness)

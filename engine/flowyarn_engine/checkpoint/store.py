@@ -4,6 +4,7 @@
                         chk-<n>/_metadata   complete, or not there
                         chk-<n>/_committed  all that it was to commit is committed
                         shared/             files of several checkpoints, see shared.py
+                        failed-calls/       left at the job's end, see jobmanager/failed_calls.py
 
 The leader's folder is made once, at the job's submission, and passed on by renaming it. Whatever
 appears in the job's folder is renamed out of it, whatever goes is renamed into it: the file system

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
 from flowyarn.common.configuration import Configuration
-from flowyarn.connectors.files.filesystems import absolute, is_local, join
+from flowyarn.connectors.files.filesystems import absolute, join
 from flowyarn.errors import FlowyarnError, StateError
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint.files import LocalFiles, copy_files, files_of, make_private_folder
-from flowyarn_engine.checkpoint.metadata_pb2 import KEYED, OperatorMetadata
+from flowyarn_engine.checkpoint.metadata_pb2 import KEYED, CheckpointMetadata, OperatorMetadata
 from flowyarn_engine.checkpoint.savepoint_folder import SavepointFolder, files_in, find_savepoint
 from flowyarn_engine.checkpoint.shared import SHARED, folder_beside, needed_by
 from flowyarn_engine.checkpoint.store import CHECKPOINT
@@ -59,14 +59,16 @@ def failed_calls_beside(path: str) -> bytes:
     return files_of(file).read(file)
 
 
-def steady(path: str, folder: Path | None, *, downloads: bool = True) -> tuple[str, str]:
+def steady(
+    path: str, folder: Path | None, narrow: Callable[[CheckpointMetadata], None] = lambda _: None
+) -> tuple[str, str]:
     """A savepoint or checkpoint that stays while it is read, and what it is in words.
 
     Args:
         path: as `flow run -s` takes it; of a job's folder the newest checkpoint is taken.
         folder: where a checkpoint is copied to, by links if it is on the same disk. It is made.
             None: it is read where it is.
-        downloads: it is also copied from another file system.
+        narrow: removes from its metadata what need not be copied.
 
     Raises:
         FlowyarnError: there is none, or it cannot be read.
@@ -78,8 +80,9 @@ def steady(path: str, folder: Path | None, *, downloads: bool = True) -> tuple[s
             found, content = find_savepoint(path)
             when = datetime.fromtimestamp(content.timestamp_ms / 1000)
             told = f"{found} ({when:%d.%m.%Y %H:%M:%S})"
-            if content.savepoint or folder is None or not (downloads or is_local(found)):
+            if content.savepoint or folder is None:
                 return found, told
+            narrow(content)
             shutil.rmtree(folder, ignore_errors=True)
             copy = SavepointFolder(LocalFiles(), str(folder / found.rpartition("/")[2]))
             copy.make()

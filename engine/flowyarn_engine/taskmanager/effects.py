@@ -69,14 +69,10 @@ def _users_frame(frame: FrameType | None) -> FrameType | None:
         found = found or (frame if is_users(frame) else None)
         called = called if is_ours(frame.f_code.co_filename) else frame
         frame = frame.f_back
-    if (
-        found is None
-        and frame
-        and frame is not called
-        and frame.f_code.co_filename.startswith(_CALLERS)
-    ):
-        return called  # an installed package has the job's function, or a task that it began
-    return found
+    if found or frame is None or frame is called:
+        return found
+    # An installed package may have the job's function, or a task that the function has begun.
+    return called if frame.f_code.co_filename.startswith(_CALLERS) else None
 
 
 def _target_of(event: str, arguments: tuple[Any, ...]) -> str:

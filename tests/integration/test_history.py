@@ -151,6 +151,8 @@ def test_a_cluster_is_not_deleted_before_its_job_is_archived(
 
     open_files = archivist.files_of
     monkeypatch.setattr(archivist, "files_of", files_of)
+    # A JobManager that ends sets a deadline for its process, which here is pytest's.
+    monkeypatch.setattr(entry, "end_within", lambda seconds: None)
     folder = tmp_path / "ended"
     values = {
         "jobmanager.archive.fs.dir": str(folder),

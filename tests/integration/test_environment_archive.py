@@ -115,7 +115,9 @@ def test_the_second_time_nothing_is_packed(shipping: Shipping, container: Path) 
     assert not [one for one in shipping.said if "the Python environment" in one]
     large, small = (Path(first.files[one].removeprefix("file://")) for one in ("env", "sources"))
     assert large.stat().st_size > 10 * small.stat().st_size
-    assert small.stat().st_size < 6_000_000
+    # The archive holds the sources and their byte code, compressed, and nothing large beside them.
+    source_bytes = sum(file.stat().st_size for file in (container / "sources").rglob("*.py"))
+    assert small.stat().st_size < 1.2 * source_bytes
     # What somebody has removed, or another cluster lacks, only travels again.
     large.unlink()
     assert shipping.ship().files["env"] == first.files["env"]

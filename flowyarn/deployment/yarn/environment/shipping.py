@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 #: MB.
 _KEPT_MAX: Final = 3000
 #: The number of archives that are kept on this machine: environments (some 200 MB each), and
-#: sources (5 MB each).
+#: sources (6 MB each).
 _ARCHIVES_MAX: Final = 4
 #: gzip's level for the sources: there are few, and they are uploaded after each change.
 _SOURCES_LEVEL: Final = 6

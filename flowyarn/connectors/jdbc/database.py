@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.connectors.backoff import OutageLog, growing_pauses, sleep
 from flowyarn.connectors.jdbc.options import JdbcConnectionOptions
 from flowyarn.connectors.jdbc.urls import DRIVERS, parse_url
+from flowyarn.connectors.postgres_refusals import refusal_may_pass
 from flowyarn.errors import ConfigurationError, FlowyarnError
 from flowyarn.system.text import printable, shortened
 
@@ -33,9 +34,6 @@ _PACKAGES: Final = {"mysql": "pymysql", "mariadb": "pymysql", "postgresql": "psy
 #: MySQL's error numbers after which a later attempt to connect may succeed: nobody answers, or the
 #: server is starting, ending or full. Numbers from 2000 on are those of the client.
 _MYSQL_PASSING: Final = (1040, 1053, 1203, 1226, 2002, 2003, 2005, 2006, 2013)
-#: Parts of PostgreSQL's error messages after which a later attempt to connect may succeed. Without
-#: a connection its driver's errors have no number.
-_POSTGRESQL_PASSING: Final = ("the database system is", "connection slots", "too many clients")
 
 #: The bit in MySQL's protocol by which a server says that it supports TLS.
 _MYSQL_CLIENT_SSL: Final = 0x800
@@ -165,8 +163,7 @@ class Database:
         number = error.args[0] if error.args else None
         if isinstance(number, int):
             return number in _MYSQL_PASSING
-        text = str(error)
-        return "FATAL" not in text or any(one in text for one in _POSTGRESQL_PASSING)
+        return refusal_may_pass(str(error))
 
     def may_pass(self, error: Exception) -> bool:
         """Whether a statement failed for a reason that may be gone when it is sent again."""

@@ -12,6 +12,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.connectors.backoff import OutageLog, growing_pauses, sleep
+from flowyarn.connectors.postgres_refusals import refusal_may_pass
 from flowyarn.errors import ConfigurationError, InputError
 
 if TYPE_CHECKING:
@@ -31,8 +32,6 @@ _SESSION: Final = (
     "-c TimeZone=UTC -c DateStyle=ISO -c IntervalStyle=iso_8601 -c extra_float_digits=1 "
     "-c bytea_output=hex"
 )
-#: Why there is no connection at the moment, though there is a server.
-_PASSING: Final = ("the database system is", "connection slots", "too many clients")
 
 
 @dataclass(frozen=True)
@@ -92,7 +91,7 @@ class Server:
                 return psycopg.connect(self.conninfo, autocommit=True, context=ValueContext())
             except psycopg.OperationalError as error:
                 reason = str(error).strip()
-                if "FATAL" in reason and not any(one in reason for one in _PASSING):
+                if not refusal_may_pass(reason):
                     raise ConfigurationError(
                         f"the {self.address} refuses the connection: {reason}",
                         hint="see 'username', 'password' and 'database-name'",

@@ -37,7 +37,6 @@ from people import PEOPLE
 
 from flowyarn.common import Duration, Row, Time, Types, WatermarkStrategy
 from flowyarn.common.watermark_strategy import TimestampAssigner
-from flowyarn.connectors.discard import DiscardingSink
 from flowyarn.datastream import (
     AggregateFunction,
     KeyedProcessFunction,
@@ -57,6 +56,11 @@ from flowyarn.datastream.window import (
     TumblingEventTimeWindows,
     TumblingProcessingTimeWindows,
 )
+
+try:  # `--beside` runs this file with older checkouts, too, which have the sink here
+    from flowyarn.datastream.connectors.discard import DiscardingSink
+except ImportError:
+    from flowyarn.connectors.discard import DiscardingSink
 
 KEYS = 100
 

@@ -37,6 +37,7 @@ from flowyarn.datastream.state import MapStateDescriptor, ValueStateDescriptor
 from flowyarn.datastream.stream import DataStream
 from flowyarn.datastream.utils import ArgumentTypeError
 from flowyarn.errors import ProgramError
+from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn.records.batch import MAX_WATERMARK
 from flowyarn.records.values import own_all
 
@@ -262,7 +263,7 @@ class _CepFunction(KeyedProcessFunction):
         self._state = runtime_context.get_state(ValueStateDescriptor("nfa", state_type))
         waiting = MapStateDescriptor("waiting-events", Types.LONG(), pickled)
         self._waiting = runtime_context.get_map_state(waiting)
-        self._dropped = runtime_context.get_metrics_group().counter("numLateRecordsDropped")
+        self._dropped = runtime_context.get_metrics_group().counter(LATE_RECORDS)
         for function in self._functions():
             function.open(runtime_context)
 

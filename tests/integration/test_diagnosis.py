@@ -23,11 +23,13 @@ from typing import Any
 import pytest
 from kafka_server import KafkaServer
 from processes import await_condition
+from prometheus_text import Samples
 
 from flowyarn.cli.main import flow
 from flowyarn.common import (
     Configuration,
     Duration,
+    Row,
     Time,
     Types,
     WatermarkStrategy,
@@ -39,6 +41,7 @@ from flowyarn.datastream.connectors.kafka import KafkaOffsetsInitializer, KafkaS
 from flowyarn.datastream.functions import KeyedProcessFunction, SinkFunction, SourceFunction
 from flowyarn.datastream.state import ValueStateDescriptor
 from flowyarn.datastream.window import TumblingEventTimeWindows
+from flowyarn.table import Schema, StreamTableEnvironment
 from flowyarn_engine.jobmanager import diagnosis, trends
 from flowyarn_engine.rest.listener import RestServer
 from flowyarn_engine.rest.server import create_app
@@ -233,7 +236,45 @@ def test_a_slow_sink(start: Any) -> None:
     invoices.rebalance().add_sink(Database()).name("to database")
     found = finding_everywhere(start(env))
     assert found["rule"] == "bottleneck"
-    assert re.match("Sink: to database holds up .*: subtask 1/1 is .*% busy$", found["sentence"])
+    sentence = "Sink: to database holds up .*: subtask 1/1 is .*% busy, mostly with waiting"
+    assert re.match(sentence, found["sentence"])
+
+
+@pytest.mark.parametrize("window", ["TUMBLE", "HOP", "SESSION"])
+def test_a_query_that_drops_late_rows(
+    start: Any, monkeypatch: pytest.MonkeyPatch, window: str
+) -> None:
+    def now_and_then_old(reading: Any) -> Row:
+        return Row(reading[0], reading[1] - (60_000 if reading[1] % 3 == 0 else 0))
+
+    monkeypatch.setattr(diagnosis, "LATE_MS", LONG_MS)
+    env = environment()
+    tables = StreamTableEnvironment.create(env)
+    kind = Types.ROW_NAMED(["plant", "ms"], [Types.STRING(), Types.LONG()])
+    rows = env.add_source(Readings("north"), "north").map(now_and_then_old, kind)
+    schema = Schema.new_builder().column_by_expression("t", "TO_TIMESTAMP_LTZ(ms, 3)")
+    tables.create_temporary_view("readings", rows, schema.watermark("t", "t").build())
+    sizes = ", ".join(["INTERVAL '1' SECOND", "INTERVAL '2' SECOND"][: 1 + (window == "HOP")])
+    counts = tables.sql_query(f"SELECT COUNT(*) FROM readings GROUP BY plant, {window}(t, {sizes})")
+    discard(tables.to_data_stream(counts))
+    found = finding_everywhere(start(env))
+    assert found["rule"] == "late-records"
+    assert " drops records that come late: " in found["sentence"]
+
+
+def test_a_slot_whose_memory_is_limited_tells_how_much_it_occupies(start_cluster: Any) -> None:
+    options = "taskmanager.memory.process.size: 1 gb\nheartbeat.interval: 100 ms"
+    cluster = start_cluster(task_managers=1, slots=2, options=options)
+    env = cluster.environment(1)
+    discard(env.add_source(Readings("north"), "north"))
+    env.execute_async("readings")
+
+    def told(name: str) -> list[float]:
+        with urllib.request.urlopen(f"http://localhost:{cluster.rest_port}/metrics") as answer:
+            return Samples(answer.read().decode()).of(f"flink_taskmanager_job_task_{name}")
+
+    await_condition(lambda: told("slotMemoryUsed"), pause_s=0.05)
+    assert 10 << 20 < told("slotMemoryUsed")[0] < told("slotMemoryMax")[0] < 512 << 20
 
 
 def test_state_that_nobody_clears(start: Any, monkeypatch: pytest.MonkeyPatch) -> None:

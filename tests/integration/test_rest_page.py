@@ -142,6 +142,8 @@ def test_a_vertex_is_opened_by_keyboard(browser: Browser, site: Site, endless: s
     subtasks = browser.find("[aria-label^='Subtasks of join']")
     assert len(subtasks.find_elements("css selector", "tbody tr")) == 2
     browser.find("svg .node.chosen", "join")
+    browser.find(".facts dd", "functions compute")
+    browser.find(".facts dd", "of work")
 
 
 def test_a_job_is_profiled(browser: Browser, site: Site, endless: str) -> None:

@@ -49,6 +49,16 @@ GROWN_BYTES: Final = 64 << 20
 #: A checkpoint is reported as overdue if this many intervals, and at least a minute, have passed
 #: since the last one.
 MISSED: Final = 3
+#: Late records are reported when they have been dropped for this long, and are at least this share
+#: of what came meanwhile. A pause of the third length ends the count.
+LATE_MS: Final = 1 * _MINUTE
+LATE_SHARE: Final = 0.001
+LATE_PAUSE_MS: Final = 10 * _MINUTE
+#: A slot is reported when it has occupied this share of the memory that it may for this long.
+MEMORY_NEAR: Final = 0.9
+MEMORY_MS: Final = 1 * _MINUTE
+#: A bottleneck counts as waiting for the outside if its functions do so for this share of its work.
+MOSTLY_WAITS: Final = 0.7
 
 
 class Finding(Struct, frozen=True):
@@ -70,6 +80,28 @@ class Finding(Struct, frozen=True):
 # ------------------------------------------------------------------------------------- figures
 
 
+class LateFigures(Struct, frozen=True):
+    """Records that a subtask has dropped as late, with no pause of LATE_PAUSE_MS between them.
+
+    Attributes:
+        dropped, taken: how many, and how many records came in that time.
+        first_ms, last_ms: when the first was seen, and the last.
+    """
+
+    dropped: float
+    taken: float
+    first_ms: int
+    last_ms: int
+
+
+class MemoryFigures(Struct, frozen=True):
+    """A slot that occupies MEMORY_NEAR of its limit or more, and since when."""
+
+    used_bytes: int
+    limit_bytes: int
+    since_ms: int
+
+
 class SubtaskFigures(Struct, frozen=True):
     """A subtask that runs, or has ended: then it has the last watermark, and nothing to do.
 
@@ -85,6 +117,9 @@ class SubtaskFigures(Struct, frozen=True):
         catches_up: a source that has less before it than when it began to wait for room.
         pending: how many records a source has not taken yet; None: it does not count them.
         least_pending, least_pending_ms: the fewest since it runs, and when that was last.
+        waits: the part of `busy` in which its functions waited for the outside.
+        late: None: it drops no records as late.
+        memory: None: its slot has memory to spare, or no limit.
     """
 
     busy: float = 0.0
@@ -100,6 +135,9 @@ class SubtaskFigures(Struct, frozen=True):
     pending: float | None = None
     least_pending: float = 0.0
     least_pending_ms: int = 0
+    waits: float = 0.0
+    late: LateFigures | None = None
+    memory: MemoryFigures | None = None
 
 
 class Input(Struct, frozen=True):
@@ -183,7 +221,8 @@ def diagnose(job: JobFigures) -> tuple[Finding, ...]:
     if job.runs_since_ms is not None:
         # A bottleneck explains why a source falls behind, so only the bottleneck is reported.
         slow = [*_bottleneck(job)] or [*_falls_behind(job)]
-        found += [*_event_time(job), *slow, *_checkpoint(job, job.runs_since_ms), *_state(job)]
+        found += [*_memory(job), *_event_time(job), *_late(job), *slow]
+        found += [*_checkpoint(job, job.runs_since_ms), *_state(job)]
     return tuple(found)
 
 
@@ -342,6 +381,12 @@ def _skew(vertex: VertexFigures, busiest: SubtaskFigures) -> tuple[str, str]:
     records = sum(one.records for one in vertex.subtasks)
     busy = f"subtask {number}/{total} is {busiest.busy:.0%} busy"
     if total == 1 or not records or busiest.records * total < SKEWED * records:
+        if busiest.waits >= MOSTLY_WAITS * busiest.busy:
+            return (
+                f"{busy}, mostly with waiting for something outside",
+                "let it wait for many records at once: an asynchronous function, a sink that "
+                "writes batches, or more subtasks by `flow rescale`",
+            )
         return busy, "`flow rescale` gives it more subtasks; or let its function do less per record"
     uneven = f"{busy} and gets {busiest.records / records:.0%} of the records"
     if any(edge.keyed for edge in vertex.inputs):
@@ -376,6 +421,53 @@ def _falls_behind(job: JobFigures) -> Iterator[Finding]:
             "`flow rescale` gives it more subtasks, up to one a partition; or let the functions "
             "behind it do less per record",
             since_ms,
+        )
+
+
+def _late(job: JobFigures) -> Iterator[Finding]:
+    """A vertex has dropped LATE_SHARE of its records as late, over LATE_MS or more.
+
+    Ends LATE_PAUSE_MS after the last one, or when their share is smaller.
+    """
+    for vertex in job.vertices:
+        late = [one.late for one in vertex.subtasks if one.late is not None]
+        if not late:
+            continue
+        dropped, taken = sum(one.dropped for one in late), sum(one.taken for one in late)
+        since_ms = min(one.first_ms for one in late)
+        if max(one.last_ms for one in late) - since_ms < LATE_MS or dropped < LATE_SHARE * taken:
+            continue
+        yield Finding(
+            "late-records",
+            f"{vertex.name} drops records that come late: {dropped:,.0f} in "
+            f"{_span(job.now_ms - since_ms)}, {dropped / max(taken, dropped):.1%} of its input",
+            "let the WatermarkStrategy allow more disorder, or keep them: `allowed_lateness`, "
+            "`side_output_late_data`",
+            since_ms,
+        )
+
+
+def _memory(job: JobFigures) -> Iterator[Finding]:
+    """A slot has occupied MEMORY_NEAR of its limit for MEMORY_MS; the fullest one is named.
+
+    Ends when it occupies less.
+    """
+    near = [
+        (one.memory, index)
+        for vertex in job.vertices
+        for index, one in enumerate(vertex.subtasks)
+        if one.memory is not None and job.now_ms - one.memory.since_ms >= MEMORY_MS
+    ]
+    if near:
+        memory, index = max(near, key=lambda slot: slot[0].used_bytes / slot[0].limit_bytes)
+        yield Finding(
+            "memory",
+            f"Memory is near its limit: the slot of subtask {index + 1} occupies "
+            f"{memory.used_bytes >> 20:,} of {memory.limit_bytes >> 20:,} MiB, and is killed "
+            "above it",
+            "raise taskmanager.memory.process.size, or keep state on disk: `state.backend.type: "
+            "rocksdb`",
+            memory.since_ms,
         )
 
 

@@ -13,6 +13,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
+from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager.states import TERMINAL, ExecutionState, may_move, move
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -60,6 +61,10 @@ class Execution(Struct, eq=False):
         """How many records its source has not taken yet; None where that does not count them."""
         pending = [value for name, value in self.values.items() if name.endswith(_PENDING)]
         return sum(pending) if pending else None
+
+    def late_records(self) -> float:
+        """How many records its operators have dropped as late."""
+        return sum(value for name, value in self.values.items() if name.endswith(LATE_RECORDS))
 
 
 class ExecutionVertex(Struct, eq=False):

@@ -7,7 +7,7 @@ of their subtasks.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from msgspec import Struct
@@ -22,6 +22,8 @@ from flowyarn_engine.jobmanager.diagnosis import (
     ErrorFigures,
     Input,
     JobFigures,
+    LateFigures,
+    MemoryFigures,
     SubtaskFigures,
     VertexFigures,
 )
@@ -42,6 +44,7 @@ class _Past(Struct):
     Attributes:
         pending, from_watermark: how far a source had come when it began to wait for room.
         least_pending, least_pending_ms: when the fewest records waited for a source, and how many.
+        dropped, taken: its totals of late records and of all that came.
     """
 
     records: int
@@ -53,6 +56,10 @@ class _Past(Struct):
     from_watermark: int | None = None
     least_pending: float = math.inf
     least_pending_ms: int = 0
+    dropped: float = 0.0
+    taken: float = 0.0
+    late: LateFigures | None = None
+    memory: MemoryFigures | None = None
 
 
 class Examiner:
@@ -131,6 +138,10 @@ class Examiner:
             past.pressed_since_ms = None
         elif past.pressed_since_ms is None:
             past.pressed_since_ms, past.pending, past.from_watermark = now_ms, left, watermark
+        dropped = execution.late_records()
+        past.late = _late(past.late, dropped - past.dropped, io.records_in - past.taken, now_ms)
+        past.dropped, past.taken = dropped, io.records_in
+        past.memory = _memory(past.memory, values, now_ms)
         return SubtaskFigures(
             busy=min(values.get("busyTimeMsPerSecond", 0) / 1000, 1.0),
             pressed=pressed,
@@ -145,7 +156,30 @@ class Examiner:
             pending=left,
             least_pending=past.least_pending,
             least_pending_ms=past.least_pending_ms,
+            waits=values.get("busyWaitingTimeMsPerSecond", 0) / 1000,
+            late=past.late,
+            memory=past.memory,
         )
+
+
+def _late(
+    before: LateFigures | None, dropped: float, taken: float, now_ms: int
+) -> LateFigures | None:
+    """The late records so far, with those that were dropped and taken since the last look."""
+    if before is None or now_ms - before.last_ms > diagnosis.LATE_PAUSE_MS:
+        return LateFigures(dropped, taken, now_ms, now_ms) if dropped else None
+    last_ms = now_ms if dropped else before.last_ms
+    return LateFigures(before.dropped + dropped, before.taken + taken, before.first_ms, last_ms)
+
+
+def _memory(
+    before: MemoryFigures | None, values: Mapping[str, float], now_ms: int
+) -> MemoryFigures | None:
+    """What a task's slot occupies, if that is near its limit."""
+    used, limit = values.get("slotMemoryUsed", 0), values.get("slotMemoryMax", 0)
+    if limit <= 0 or used < diagnosis.MEMORY_NEAR * limit:
+        return None
+    return MemoryFigures(int(used), int(limit), before.since_ms if before else now_ms)
 
 
 def _catches_up(past: _Past, pending: float | None, now_ms: int) -> bool:

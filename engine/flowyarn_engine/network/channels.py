@@ -179,6 +179,10 @@ class InputChannel(Protocol):
     #: Bytes handed out so far: the size of frames, or that of batches, estimated.
     bytes_in: int
 
+    def queued_records(self) -> int:
+        """How many records have arrived and are not taken yet."""
+        ...
+
     def take(self) -> Element | None:
         """The next element; None when what was queued is none (a schema). Main thread."""
         ...
@@ -243,6 +247,10 @@ class LocalChannel:
         self.bytes_out += size
         self._on_element()
         return not full
+
+    def queued_records(self) -> int:
+        """How many records wait in it."""
+        return self._records
 
     def take(self) -> Element | None:
         """The next element; None when the producer has withdrawn what it had sent."""

@@ -96,6 +96,11 @@ class RemoteChannel:
             self.ended = True
         self._on_element()
 
+    def queued_records(self) -> int:
+        """How many records wait in it."""
+        # The queue is copied first, since the I/O loop may append to it meanwhile.
+        return sum([count for _, _, count, _ in self._queue.copy()])
+
     def take(self) -> Element | None:
         """Decode the next frame and give its credit back (its task's thread)."""
         kind, flags, count, payload = self._queue.popleft()

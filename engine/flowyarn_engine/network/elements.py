@@ -82,6 +82,10 @@ class InputGate(Protocol):
         """The task has worked so long on so many records: that decides how many may wait."""
         ...
 
+    def queued_records(self) -> int:
+        """How many records have arrived on all channels and are not polled yet."""
+        ...
+
     def block(self, channel: int) -> None:
         """Leave that channel alone until `unblock` (barrier alignment)."""
         ...

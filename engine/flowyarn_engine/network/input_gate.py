@@ -75,6 +75,10 @@ class ChannelInputGate:
         """The task has worked so long on so many records."""
         self.pace.took(records, seconds)
 
+    def queued_records(self) -> int:
+        """How many records wait in all its channels."""
+        return sum([channel.queued_records() for channel in self._channels])
+
     def block(self, channel: int) -> None:
         """Leave that channel alone until `unblock`."""
         self._blocked.setdefault(channel, 0)

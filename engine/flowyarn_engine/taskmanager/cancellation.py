@@ -37,12 +37,14 @@ class CancellationGuard:
 
     Attributes:
         cancelled: set once, from any thread.
+        inside_s: how long user code has run so far, by the wall's clock.
     """
 
-    __slots__ = ("_depth", "_raised_at", "cancelled")
+    __slots__ = ("_depth", "_entered_s", "_raised_at", "cancelled", "inside_s")
 
     def __init__(self) -> None:
         self.cancelled = False
+        self.inside_s = self._entered_s = 0.0
         self._depth = 0
         self._raised_at = 0.0
 
@@ -51,6 +53,8 @@ class CancellationGuard:
         self._enter()
 
     def _enter(self) -> None:
+        if not self._depth:
+            self._entered_s = time.perf_counter()
         self._depth += 1
         if self.cancelled and self._depth > 0:
             self._depth -= 1
@@ -63,6 +67,8 @@ class CancellationGuard:
         traceback: TracebackType | None,
     ) -> None:
         self._depth -= 1
+        if not self._depth:
+            self.inside_s += time.perf_counter() - self._entered_s
 
     def check(self) -> None:
         """Raise TaskCancelled in the handler of the signal, where that is right."""

@@ -25,10 +25,8 @@ def tree_resident_bytes(pid: int) -> int:
     return _resident(pid) + sum(map(_resident, descendants(pid)))
 
 
-def over_their_share(
-    slots: Mapping[str, int], memory_bytes: int, num_slots: int
-) -> Iterator[tuple[str, pb.Failure]]:
-    """Which slots occupy more than their share of a TaskManager's memory, and the words for it.
+class SlotsMemory:
+    """What the slots of a TaskManager occupy at this moment, and what each may.
 
     The slots share what this process and its zygotes leave of the memory: YARN adds up the resident
     sizes of all, and would end all of them.
@@ -37,27 +35,34 @@ def over_their_share(
         slots: the processes of those that run, by any name.
         memory_bytes: what this process and all slots may occupy together.
         num_slots: how many slots there may be.
+
+    Attributes:
+        used_bytes: of each slot with the processes that it has started, by its name.
+        share_bytes: the most that a slot may occupy.
     """
-    used = {name: tree_resident_bytes(pid) for name, pid in slots.items()}
-    if not any(used.values()):
-        return
-    own_bytes = tree_resident_bytes(os.getpid()) - sum(used.values())
-    share_bytes = (memory_bytes - own_bytes - SHELLS_BYTES) // num_slots
-    for name, used_bytes in used.items():
-        if used_bytes > share_bytes:
-            yield (
-                name,
-                pb.Failure(
-                    error_class="SlotMemoryExceeded",
-                    message=f"slot process {slots[name]} was killed: its processes used "
-                    f"{used_bytes >> 20} MiB of memory",
-                    detail=f"a slot's share is {share_bytes >> 20} MiB: "
-                    f"taskmanager.memory.process.size is {memory_bytes >> 20} MiB, of which the "
-                    f"TaskManager itself takes {own_bytes >> 20}; slots: {num_slots}",
-                    hint="raise taskmanager.memory.process.size, or lower "
-                    "taskmanager.numberOfTaskSlots",
-                ),
-            )
+
+    def __init__(self, slots: Mapping[str, int], memory_bytes: int, num_slots: int) -> None:
+        self._slots, self._memory_bytes, self._num_slots = slots, memory_bytes, num_slots
+        self.used_bytes = {name: tree_resident_bytes(pid) for name, pid in slots.items()}
+        self._own_bytes = tree_resident_bytes(os.getpid()) - sum(self.used_bytes.values())
+        self.share_bytes = (memory_bytes - self._own_bytes - SHELLS_BYTES) // num_slots
+
+    def over_their_share(self) -> Iterator[tuple[str, pb.Failure]]:
+        """Which slots occupy more than they may, and the words for it."""
+        for name, used_bytes in self.used_bytes.items():
+            if used_bytes > max(self.share_bytes, 0):
+                yield name, self._failure(self._slots[name], used_bytes)
+
+    def _failure(self, pid: int, used_bytes: int) -> pb.Failure:
+        return pb.Failure(
+            error_class="SlotMemoryExceeded",
+            message=f"slot process {pid} was killed: its processes used "
+            f"{used_bytes >> 20} MiB of memory",
+            detail=f"a slot's share is {self.share_bytes >> 20} MiB: "
+            f"taskmanager.memory.process.size is {self._memory_bytes >> 20} MiB, of which the "
+            f"TaskManager itself takes {self._own_bytes >> 20}; slots: {self._num_slots}",
+            hint="raise taskmanager.memory.process.size, or lower taskmanager.numberOfTaskSlots",
+        )
 
 
 def _resident(pid: int) -> int:

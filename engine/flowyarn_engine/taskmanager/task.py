@@ -44,6 +44,7 @@ from flowyarn_engine.taskmanager.state_reader import read_state
 from flowyarn_engine.taskmanager.task_times import Outcome as Outcome
 from flowyarn_engine.taskmanager.task_times import TaskTimes
 from flowyarn_engine.taskmanager.valve import Progress, TwoInputValve, WatermarkValve
+from flowyarn_engine.taskmanager.work_split import WorkSplit
 
 
 class BarrierHandler(Protocol):
@@ -100,6 +101,7 @@ class Task:
         self.partitions = tuple(partitions)
         self.guard = guard
         self.times = TaskTimes()
+        self.work = WorkSplit(guard)
         self.barriers: BarrierHandler | None = None
         self.data_ended = False
         self.restored_ended = restore is not None and restore.ended
@@ -150,6 +152,12 @@ class Task:
         """The watermark of each input."""
         return self._valve.inputs
 
+    @property
+    def queued_records(self) -> int:
+        """How many records wait for it: in its gate, and in batches that it has begun."""
+        begun = sum([len(batch) - start for batch, start, _ in self._pending])
+        return begun + (self.gate.queued_records() if self.gate is not None else 0)
+
     def open(self) -> None:
         """Open the operators, with the state and at the watermark that they had."""
         restore, self._restore = self._restore, None
@@ -172,6 +180,7 @@ class Task:
         """Work until `deadline_ms` (monotonic), or until nothing can be done."""
         started = time.perf_counter()
         self.times.resumed(started)
+        self.work.resumed()
         monotonic_ms = self._clock.monotonic_ms
         given = self._given() if self.cautious else 0
         outcome = self._do()
@@ -179,6 +188,7 @@ class Task:
             if self.cautious and self._given() > given:
                 break  # others are to have that before the next call
             outcome = self._do()
+        self.work.paused()
         self.times.paused(time.perf_counter(), outcome)
         return outcome
 

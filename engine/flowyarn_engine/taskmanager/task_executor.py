@@ -10,7 +10,7 @@ import asyncio
 import logging
 import shutil
 import tempfile
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -27,7 +27,7 @@ from flowyarn_engine.rpc.timers import Timers
 from flowyarn_engine.taskmanager import slots
 from flowyarn_engine.taskmanager.blob_cache import BlobCache
 from flowyarn_engine.taskmanager.log_files import answer_log_request
-from flowyarn_engine.taskmanager.process_memory import over_their_share, resident_bytes
+from flowyarn_engine.taskmanager.process_memory import SlotsMemory, resident_bytes
 from flowyarn_engine.taskmanager.settings import TaskManagerSettings
 from flowyarn_engine.taskmanager.slot_launcher import SlotHandle, SlotLauncher
 
@@ -80,6 +80,8 @@ class TaskExecutor:
         #: Slot id -> commands that wait until the slot's process exists.
         self._waiting: dict[str, list[slots.Command]] = {}
         self._timers = Timers(lambda key: self._post(slots.TimerFired(key, _now_ms())))
+        #: The last measurement of the slots' memory; None where it has no limit.
+        self._memory: SlotsMemory | None = None
         self._folder: Path | None = None
         self._blobs: BlobCache | None = None
         self._background: set[asyncio.Future[None]] = set()
@@ -276,6 +278,8 @@ class TaskExecutor:
         start.blob_dir, start.work_dir = str(blobs), str(work_dir)
 
     def _said(self, allocation_id: str, message: pb.FromSlot) -> None:
+        if message.HasField("metrics"):
+            self._add_memory(allocation_id, message.metrics.tasks)
         self._post(slots.ProcessSaid(allocation_id, message, _now_ms()))
 
     def _ended(self, allocation_id: str, cleanup: ExitStack, how: str) -> None:
@@ -289,9 +293,19 @@ class TaskExecutor:
         while True:
             await asyncio.sleep(MEMORY_WATCH_S)
             pids = {name: slot.pid for name, slot in self._handles.items()}
-            for name, reason in over_their_share(pids, memory_bytes, self.info.slots):
+            if not pids:
+                continue
+            self._memory = SlotsMemory(pids, memory_bytes, self.info.slots)
+            for name, reason in self._memory.over_their_share():
                 self._said(name, pb.FromSlot(failed=pb.SlotFailed(reason=reason)))
                 self._handles[name].kill()
+
+    def _add_memory(self, name: str, tasks: Iterable[pb.TaskMetrics]) -> None:
+        """Add to the metrics of a slot's tasks how much of its share it occupies, if it has one."""
+        if self._memory is not None and name in self._memory.used_bytes:
+            for task in tasks:
+                task.values["slotMemoryUsed"] = self._memory.used_bytes[name]
+                task.values["slotMemoryMax"] = self._memory.share_bytes
 
 
 def _now_ms() -> int:

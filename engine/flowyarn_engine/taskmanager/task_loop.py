@@ -560,7 +560,7 @@ class TaskLoop:
     ) -> None:
         entry.state = state
         if state in (pb.FINISHED, pb.FAILED, pb.CANCELED) and entry.task is not None:
-            last = entry.metrics.collect(entry.task)
+            last = entry.metrics.collect(entry.task, self._clock.now_ms())
             self._send(pb.FromSlot(metrics=pb.SlotMetrics(tasks=[last])))
         io = entry.metrics.io(entry.task)
         update = pb.TaskState(attempt=entry.attempt, state=state, failure=failure, metrics=io)
@@ -569,5 +569,6 @@ class TaskLoop:
     def _report_metrics(self, now_ms: float) -> None:
         self._metrics_due_ms = now_ms + self._factory.metrics_interval_ms
         if self._running:
-            tasks = [entry.metrics.collect(entry.task) for entry in self._running]
+            at_ms = self._clock.now_ms()
+            tasks = [entry.metrics.collect(entry.task, at_ms) for entry in self._running]
             self._send(pb.FromSlot(metrics=pb.SlotMetrics(tasks=tasks)))

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
-from flowyarn.records.batch import NO_TIMESTAMP
+from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP
 from flowyarn_engine.metrics.registry import OperatorMetricGroup, Rates, plain
 from flowyarn_engine.operators.operator import TaskInfo
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -22,6 +22,7 @@ class TaskMetricsReporter:
         self._info = info
         self._groups: dict[str, OperatorMetricGroup] = {}
         self._rates = Rates(clock_s=clock_s)
+        self._work_rates = Rates(clock_s=clock_s)
 
     def operator_group(self, operator_name: str) -> OperatorMetricGroup:
         """Where that operator's own metrics live."""
@@ -55,8 +56,12 @@ class TaskMetricsReporter:
             awaits_event_time=not task.restored_ended and task.chain.awaits_event_time(),
         )
 
-    def collect(self, task: Task | None) -> pb.TaskMetrics:
-        """Totals, their rates over the last minute, and the operators' metrics."""
+    def collect(self, task: Task | None, now_ms: int) -> pb.TaskMetrics:
+        """Totals, their rates over the last minute, and the operators' metrics.
+
+        Args:
+            now_ms: processing time, against which the watermark's lag is measured.
+        """
         io = self.io(task)
         report = pb.TaskMetrics(attempt_id=self._info.attempt_id, io=io)
         values = report.values
@@ -75,11 +80,48 @@ class TaskMetricsReporter:
             "idleTimeMs": io.idle_ms,
             "backPressuredTimeMs": io.back_pressured_ms,
         }
-        values.update({f"{name}PerSecond": rate for name, rate in self._rates.of(counts).items()})
+        rates = self._rates.of(counts)
+        values.update({f"{name}PerSecond": rate for name, rate in rates.items()})
+        if task is not None:
+            values.update(self._busy_parts(task, rates["busyTimeMs"]))
+            values.update(_queue(task, rates))
+            values.update(_lag(io, now_ms))
         for operator_name, group in self._groups.items():
             for name, value in group.values(plain(operator_name)):
                 values[name] = value
         return report
+
+    def _busy_parts(self, task: Task, busy_ms: float) -> dict[str, float]:
+        """The busy milliseconds of a second, divided as the slices of the last minute were."""
+        work = task.work
+        spent = {"Computing": work.computing, "Waiting": work.waiting, "Engine": work.engine}
+        rates = self._work_rates.of(spent)
+        total = sum(rates.values())
+        return {
+            f"busy{part}TimeMsPerSecond": busy_ms * rate / total if total else 0.0
+            for part, rate in rates.items()
+        }
+
+
+def _queue(task: Task, rates: Mapping[str, float]) -> dict[str, float]:
+    """The records that wait for a task, and how long it needs for them at its recent pace."""
+    if task.gate is None:
+        return {}
+    records, taken = task.queued_records, rates["numRecordsIn"]
+    return {
+        "inputQueueRecords": records,
+        "estimatedTimeToConsumeBuffersMs": records * rates["busyTimeMs"] / taken if taken else 0.0,
+    }
+
+
+def _lag(io: pb.IoMetrics, now_ms: int) -> dict[str, float]:
+    """How far a task's event time is behind the clock, while it has one."""
+    watermark = io.input_watermark
+    if watermark == NO_TIMESTAMP and io.HasField("output_watermark"):
+        watermark = io.output_watermark  # the task is a source, or makes the watermarks
+    if watermark in (NO_TIMESTAMP, MAX_WATERMARK):
+        return {}
+    return {"watermarkLag": now_ms - watermark}
 
 
 def _operator_counts(task: Task) -> dict[str, float]:

@@ -9,6 +9,7 @@ from typing import Any
 
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
+from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn.records.batch import NO_TIMESTAMP
 from flowyarn.table.functions.not_a_number import findable
 from flowyarn.table.functions.places import PLACES, values_by_place
@@ -55,6 +56,7 @@ class OverAggregation(OfQuery, KeyedProcessFunction):
         self._waiting = runtime_context.get_map_state(self._changes.map_state("waiting"))
         #: State: the time of the last processed records; older ones are late.
         self._taken_ms = runtime_context.get_state(self._changes.value_state("taken"))
+        self._late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
 
     def close(self) -> None:
         self._aggregator.close()
@@ -65,6 +67,7 @@ class OverAggregation(OfQuery, KeyedProcessFunction):
             return self._with_aggregates([value], ctx.timer_service().current_processing_time())
         time_ms = to_ms(value[self._time])
         if time_ms <= (self._taken_ms.value() or NO_TIMESTAMP):
+            self._late.inc()
             return None
         self._waiting.put(time_ms, [*(self._waiting.get(time_ms) or []), value])
         ctx.timer_service().register_event_time_timer(time_ms)

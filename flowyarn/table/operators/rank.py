@@ -9,6 +9,7 @@ from typing import Any
 
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
+from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn.records.batch import NO_TIMESTAMP
 from flowyarn.table.functions.not_a_number import place_of
 from flowyarn.table.operators.changes import (
@@ -257,11 +258,13 @@ class TimeSort(OfQuery, KeyedProcessFunction):
         self._rows = runtime_context.get_map_state(self._changes.map_state("rows"))
         #: State: the time of the last emitted rows; older ones are late.
         self._given_ms = runtime_context.get_state(self._changes.value_state("given"))
+        self._late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
 
     def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> None:
         """Keep the row until its time."""
         time_ms = to_ms(value[self._order[0].column])
         if time_ms <= (self._given_ms.value() or NO_TIMESTAMP):
+            self._late.inc()
             return
         self._rows.put(time_ms, [*(self._rows.get(time_ms) or []), value])
         ctx.timer_service().register_event_time_timer(time_ms)

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
+from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn.table.evaluation.calculation import time_zone
 from flowyarn.table.functions.times import EPOCH, MILLISECOND, from_local, to_local
 from flowyarn.table.operators.aggregation import Aggregator, Partial
@@ -310,6 +311,10 @@ class _Windowed(_Aggregation, KeyedProcessFunction):
         super().__init__(*arguments)
         self._in_event_time = in_event_time
 
+    def open(self, runtime_context: RuntimeContext) -> None:
+        super().open(runtime_context)
+        self._late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
+
     def _now(self, ctx: KeyedProcessFunction.Context) -> int:
         timers = ctx.timer_service()
         if self._in_event_time:
@@ -360,7 +365,8 @@ class SlicedAggregation(_Windowed):
                 left = (one for one in ends if self._timeline.timer_ms(one) - 1 > now)
                 open_end = next(left, None)
                 if open_end is None:
-                    return  # the row is late for all of its windows
+                    self._late.inc()  # the row is late for all of its windows
+                    return
                 self._ask(ctx, open_end)
             group = self._aggregator.start()
         if type(value) is Partial:
@@ -423,7 +429,8 @@ class SessionAggregation(_Windowed):
         sessions = self._sessions.value() or []
         joined = [session for session in sessions if session[0] <= end and start <= session[1]]
         if not joined and self._timeline.timer_ms(end) - 1 <= self._now(ctx):
-            return  # the row is too late to begin a session
+            self._late.inc()  # the row is too late to begin a session
+            return
         group = self._joined([one[2] for one in joined], value)
         start, end = (
             min([start, *[one[0] for one in joined]]),

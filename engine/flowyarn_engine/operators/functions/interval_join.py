@@ -19,6 +19,7 @@ from flowyarn.datastream.functions import ProcessJoinFunction
 from flowyarn.datastream.operator_specs import IntervalJoinSpec
 from flowyarn.datastream.output_tag import OutputTag
 from flowyarn.errors import ProgramError
+from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP, RecordBatch
 from flowyarn.records.values import all_immutable
 from flowyarn.system.text import short
@@ -27,7 +28,6 @@ from flowyarn_engine.operators.functions.row_process import Call, Chunk, RowProc
 from flowyarn_engine.operators.operator import OperatorContext, Output
 from flowyarn_engine.operators.registry import implements
 from flowyarn_engine.operators.sorted_input import BOTH
-from flowyarn_engine.operators.windows.operator import LATE_METRIC
 from flowyarn_engine.state.table import StateTable
 
 LEFT: Final = 0
@@ -90,7 +90,7 @@ class IntervalJoinOperator(RowProcessOperator[IntervalJoinSpec]):
 
     def open(self) -> None:
         super().open()
-        self._late_dropped = self.context.metrics.counter(LATE_METRIC)
+        self._late_dropped = self.context.metrics.counter(LATE_RECORDS)
         backend = self.keyed_backend()
         for name, spans in zip(_KEPT, self._spans, strict=True):
             spans.update({span: backend.namespace(name, span) for span in backend.namespaces(name)})

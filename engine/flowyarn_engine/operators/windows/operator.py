@@ -13,12 +13,13 @@ from abc import ABC, abstractmethod
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, repeat
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from flowyarn.datastream.operator_specs import WindowSpec
 from flowyarn.datastream.output_tag import OutputTag
 from flowyarn.datastream.time_domain import TimeDomain
 from flowyarn.datastream.transformations import FieldKey
+from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP, RecordBatch
 from flowyarn.records.values import own_all
 from flowyarn_engine.operators.functions.function_operator import CHUNK_ROWS_MAX
@@ -34,9 +35,6 @@ from flowyarn_engine.state.timers import TimerQueue
 
 if TYPE_CHECKING:
     from flowyarn_engine.state.snapshot import Piece
-
-#: Flink's name of the metric that counts late records which were dropped.
-LATE_METRIC: Final = "numLateRecordsDropped"
 
 
 class Windows(ABC):
@@ -166,7 +164,7 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
 
     def open(self) -> None:
         super().open()
-        self._late_dropped = self.context.metrics.counter(LATE_METRIC)
+        self._late_dropped = self.context.metrics.counter(LATE_RECORDS)
         self.windows.open()
         for restored in restored_windows(self):
             self.windows.put(restored)

@@ -14,6 +14,7 @@ from itertools import islice
 from typing import Any, Final
 
 from flowyarn.datastream.operator_specs import WindowTablesSpec
+from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
 from flowyarn_engine.operators.functions.function_operator import CHUNK_ROWS_MAX, FunctionOperator
 from flowyarn_engine.operators.registry import implements
@@ -35,6 +36,7 @@ class WindowTablesOperator(FunctionOperator[WindowTablesSpec]):
     def open(self) -> None:
         """Open the function; know the time and the windows again."""
         super().open()
+        self._late = self.context.metrics.counter(LATE_RECORDS)
         restored_ms = self.context.task.restored_watermark
         if restored_ms is not None:
             self._watermark = restored_ms
@@ -53,6 +55,8 @@ class WindowTablesOperator(FunctionOperator[WindowTablesSpec]):
                 if end is not None and self._is_open(end):
                     table = self.keyed_backend().namespace(_WINDOWS, end)
                     function.add(table.writable([key for key, _ in records]), records, input_index)
+                elif end is not None:
+                    self._late.inc(len(records))
 
     def _is_open(self, end: int) -> bool:
         if end not in self._last_ms:

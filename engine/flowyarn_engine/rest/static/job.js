@@ -6,7 +6,7 @@ import { checkpoints, load as loadCheckpoints } from "./checkpoints.js";
 import { h } from "./dom.js";
 import { exceptions } from "./exceptions.js";
 import { flow, forget } from "./flow.js";
-import { bytes, count, duration, exact, named, short } from "./format.js";
+import { bytes, count, duration, exact, named, percent, short } from "./format.js";
 import { graph } from "./graph.js";
 import { badge, facts, meter, moment, table, tabs } from "./parts.js";
 import { profile } from "./profile.js";
@@ -26,7 +26,8 @@ async function load([id, page, chosen], signal) {
   if (page === "checkpoints") data.checkpoints = await loadCheckpoints(path, chosen, signal);
   if (page === "vertex" && job.vertices.some((one) => one.id === chosen)) {
     const of = `${path}/vertices/${encodeURIComponent(chosen)}`;
-    [data.vertex, data.watermarks, data.metrics] = await Promise.all([get(of, signal), get(`${of}/watermarks`, signal), loadMetrics(of, signal)]);
+    [data.vertex, data.watermarks, data.metrics, data.work] = await Promise.all([get(of, signal), get(`${of}/watermarks`, signal),
+      loadMetrics(of, signal), loadWork(of, signal)]);
   }
   if (!page || page === "vertex") data.trends = await get(`${path}/trends`, signal).catch(unknown);
   return data;
@@ -45,6 +46,15 @@ async function loadMetrics(vertex, signal) {
   const names = (await get(path, signal).catch(unknown) ?? []).map((one) => one.id).filter((name) => name.includes(".") && !OURS.test(name));
   if (!names.length) return [];
   return get(`${path}?agg=sum,min,max&${names.slice(0, METRICS_MAX).map((name) => `get=${encodeURIComponent(name)}`).join("&")}`, signal);
+}
+
+const BUSY_PARTS = { busyComputingTimeMsPerSecond: "functions compute", busyWaitingTimeMsPerSecond: "functions wait", busyEngineTimeMsPerSecond: "flowyarn" };
+const WORK = [...Object.keys(BUSY_PARTS), "inputQueueRecords", "estimatedTimeToConsumeBuffersMs", "watermarkLag"];
+
+/** The metrics that say how a vertex keeps up, by name: sum and maximum over its subtasks. */
+async function loadWork(vertex, signal) {
+  const values = await get(`${vertex}/subtasks/metrics?agg=sum,max&get=${WORK.join(",")}`, signal).catch(unknown) ?? [];
+  return Object.fromEntries(values.map((one) => [one.id, one]));
 }
 
 /** Exceptions are their owner's; whoever else looks at the job is asked for the token when he wants them. */
@@ -103,13 +113,25 @@ function subtaskRow(job, one, watermark) {
     h("td", { class: "num" }, watermark), h("td", { class: "num" }, duration(one.duration)));
 }
 
-function subtasks(job, details, watermarks) {
+/** What a running vertex is busy with, what waits before it, and how far its event time is behind. */
+function keepingUp(work) {
+  const parts = Object.entries(BUSY_PARTS).map(([id, words]) => [words, work[id]?.sum ?? 0]);
+  const busy = parts.reduce((sum, [, ms]) => sum + ms, 0);
+  const { inputQueueRecords: queued, estimatedTimeToConsumeBuffersMs: needed, watermarkLag: lag } = work;
+  return facts([
+    busy ? ["While it is busy", parts.map(([words, ms]) => `${words} ${percent(ms / busy)}`).join(", ")] : null,
+    queued ? ["Waiting before it", `${count(queued.sum)} records, ${duration(needed.max)} of work`] : null,
+    lag ? ["Event time is behind by", duration(Math.max(lag.max, 0))] : null]);
+}
+
+function subtasks(job, details, watermarks, work) {
   const marks = new Map(watermarks.map((one) => [Number(one.id.split(".")[0]), Number(one.value)]));
   const mark = (index) => (Math.abs(marks.get(index) ?? Infinity) < 8e15 ? moment(marks.get(index)) : "–");
   const columns = [["Subtask", "num"], ["State"], ["Attempt", "num"], ["Host"], ["Records in", "num"], ["out", "num"],
     ["Bytes in", "num"], ["out", "num"], ["Busy"], ["Back-pressure"], ["Watermark", "num"], ["Duration", "num"]];
   return h("section", { class: "card", key: `subtasks-${details.id}` },
     h("div", { class: "row between" }, h("h2", null, details.name), h("a", { href: `#/jobs/${job.jid}`, class: "quiet" }, "Close")),
+    job.state === "RUNNING" ? keepingUp(work) : null,
     table(`Subtasks of ${details.name}`, columns, details.subtasks.map((one) => subtaskRow(job, one, mark(one.subtask)))));
 }
 
@@ -136,7 +158,7 @@ function vertices(data, vertexId) {
     h("section", { class: "card", key: "graph" },
       graph({ vertices: known, plan: job.plan.nodes, flows, chosen: vertexId, choose, down: innerWidth < 720 }),
       h("p", { class: "legend quiet" }, h("span", { class: "key busy" }), "busy ", h("span", { class: "key pressed" }), "back-pressured, each by its worst subtask in the last minute")),
-    data.vertex ? subtasks(job, data.vertex, data.watermarks) : null,
+    data.vertex ? subtasks(job, data.vertex, data.watermarks, data.work) : null,
     data.vertex && data.metrics.length ? metrics(data.vertex, data.metrics) : null,
     h("section", { class: "card", key: "vertices" }, h("h2", null, "Vertices"),
       table("Vertices", columns, job.vertices.map((one) => vertexRow(job, one, flows.get(one.id), one.id === vertexId)))),

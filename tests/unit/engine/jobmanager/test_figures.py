@@ -209,3 +209,35 @@ def test_a_job_that_has_ended_has_nothing_wrong() -> None:
     assert job.looks(6)[-1]
     job.tell("FINISHED", *job.tasks())
     assert job.look() == []
+
+
+def test_late_records_are_told_while_they_keep_coming() -> None:
+    job = Watched()
+
+    def report(late: int, taken: int) -> list[str]:
+        job.report("count/0", {"Window.numLateRecordsDropped": late}, records_in=taken)
+        return job.look()
+
+    assert report(0, 1_000_000) == []
+    assert report(50, 1_001_000) == [], "some at one moment are no reason"
+    assert report(100, 1_002_000) == [
+        "count drops records that come late: 100 in 1 min, 5.0% of its input"
+    ]
+    assert all(job.looks(10))
+    assert job.look() == [], "none came for ten minutes"
+    assert report(101, 1_100_000) == report(102, 1_200_000) == [], "they are very few"
+
+
+def test_memory_is_told_when_it_stays_near_its_limit() -> None:
+    job = Watched()
+
+    def report(used_mib: int) -> list[str]:
+        job.report("count/1", {"slotMemoryUsed": used_mib << 20, "slotMemoryMax": 500 << 20})
+        return job.look()
+
+    assert report(440) == report(440) == report(460) == report(440) == report(460) == []
+    assert report(470) == [
+        "Memory is near its limit: the slot of subtask 2 occupies 470 of 500 MiB, and is killed "
+        "above it"
+    ]
+    assert report(300) == []

@@ -12,11 +12,11 @@ from fake_cluster import FakeCluster, line_of
 from prometheus_text import Samples
 
 from flowyarn.common.configuration import Configuration
+from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn.system.clock import SystemClock
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.views import ClusterView, job_view, task_manager_views
 from flowyarn_engine.metrics.registry import OperatorMetricGroup, plain
-from flowyarn_engine.operators.windows.operator import LATE_METRIC
 from flowyarn_engine.rest.metrics import job_manager_metrics, task_manager_metrics
 from flowyarn_engine.rest.prometheus import MetricsPage, add_job, label_text
 from flowyarn_engine.rest.server import create_app
@@ -127,7 +127,7 @@ def test_whatever_things_are_called_the_page_can_be_read() -> None:
 
 def test_rules_and_board_ask_for_what_there_is() -> None:
     group = OperatorMetricGroup()
-    for name in ("pendingRecords", LATE_METRIC):
+    for name in ("pendingRecords", LATE_RECORDS):
         group.counter(name)
     page = MetricsPage()
     page.add("jobmanager", "", job_manager_metrics(ClusterView(*[0] * 7), 0, 0))

@@ -49,6 +49,9 @@ class Gate:
     def took(self, records: int, seconds: float) -> None:
         """Anything may wait."""
 
+    def queued_records(self) -> int:
+        return sum(len(one) for _, one in self.elements if isinstance(one, RecordBatch))
+
     def block(self, channel: int) -> None:
         self.blocked.add(channel)
 

@@ -6,7 +6,7 @@ import subprocess
 import threading
 
 from flowyarn_engine.taskmanager.process_memory import (
-    over_their_share,
+    SlotsMemory,
     resident_bytes,
     tree_resident_bytes,
 )
@@ -45,8 +45,8 @@ def test_who_takes_more_than_its_share_is_named() -> None:
     process = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
     try:
         slots = {"a": process.pid}
-        assert list(over_their_share(slots, 1 << 40, 2)) == []
-        [(name, reason)] = over_their_share(slots, 1, 2)
+        assert list(SlotsMemory(slots, 1 << 40, 2).over_their_share()) == []
+        [(name, reason)] = SlotsMemory(slots, 1, 2).over_their_share()
         assert name == "a"
         assert f"slot process {process.pid} was killed" in reason.message
         assert "slots: 2" in reason.detail

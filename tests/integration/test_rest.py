@@ -149,6 +149,7 @@ JOB = {
         "vertices": [
             {**VERTEX, "slotSharingGroupId": str, "status": str, **LIFE, "tasks": COUNTS}
             | {"metrics": IO, "busy-max": float, "back-pressured-max": float}  # the maxima are ours
+            | {"read-rate": float, "write-rate": float}  # and so are the rates
         ],
         "status-counts": COUNTS,
         "plan": PLAN,

@@ -276,7 +276,13 @@ def _io(io: IoView, attempts: Iterable[AttemptView]) -> Json:
 
 
 def _vertex_summary(vertex: VertexView) -> Json:
-    """One of a job's vertices. Ours are `busy-max` and `back-pressured-max`, shares of 1."""
+    """One of a job's vertices.
+
+    Ours are four figures of the last minute: `busy-max` and `back-pressured-max`, shares of 1 of
+    its worst subtask, since a mean would hide the one that holds up all others; and `read-rate` and
+    `write-rate`, records a second, which a source has also while it sends in bursts.
+    """
+    subtasks = [attempt_metrics(subtask.current) for subtask in vertex.subtasks]
     return {
         "id": vertex.id,
         "slotSharingGroupId": vertex.slot_sharing_group,
@@ -289,17 +295,11 @@ def _vertex_summary(vertex: VertexView) -> Json:
         "duration": vertex.duration_ms,
         "tasks": {state.value: count for state, count in vertex.counts.items()},
         "metrics": _io(vertex.io, [subtask.current for subtask in vertex.subtasks]),
-        "busy-max": _worst(vertex, "busy"),
-        "back-pressured-max": _worst(vertex, "backPressured"),
+        "busy-max": max(_share(metrics, "busy") for metrics in subtasks),
+        "back-pressured-max": max(_share(metrics, "backPressured") for metrics in subtasks),
+        "read-rate": sum(metrics["numRecordsInPerSecond"] for metrics in subtasks),
+        "write-rate": sum(metrics["numRecordsOutPerSecond"] for metrics in subtasks),
     }
-
-
-def _worst(vertex: VertexView, what: str) -> float:
-    """The share of the last minute that the subtask which was it most was busy, or so.
-
-    A mean would hide the one that holds up all others.
-    """
-    return max(_share(attempt_metrics(subtask.current), what) for subtask in vertex.subtasks)
 
 
 def _share(metrics: dict[str, float], what: str) -> float:

@@ -1,4 +1,4 @@
-// How busy vertices and subtasks are now: from what their counters grew by between two looks.
+// How busy subtasks are now: from what their counters grew by between two looks.
 
 const KEPT = 4; // looks; the figures are those of about ten seconds
 const seen = new Map();
@@ -33,7 +33,6 @@ export function flow(key, metrics, now, running) {
     writtenRate: running && passed ? (grown("written") * 1000) / passed : 0,
     busy: share("busy"),
     pressed: share("pressed"),
-    idle: share("idle"),
   };
 }
 

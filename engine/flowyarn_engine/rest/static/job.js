@@ -148,7 +148,8 @@ function vertices(data, vertexId) {
   const { job } = data;
   const known = withPlaces(job);
   const flows = new Map(job.vertices.map((one) =>
-    [one.id, { ...flow(one.id, one.metrics, job.now, one.status === "RUNNING"), busy: one["busy-max"], pressed: one["back-pressured-max"] }]));
+    [one.id, { read: one.metrics["read-records"], written: one.metrics["write-records"], readRate: one["read-rate"] ?? 0,
+      writtenRate: one["write-rate"] ?? 0, busy: one["busy-max"], pressed: one["back-pressured-max"] }]));
   const choose = (id) => {
     location.hash = id === vertexId ? `#/jobs/${job.jid}` : `#/jobs/${job.jid}/vertex/${id}`;
   };

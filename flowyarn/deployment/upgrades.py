@@ -14,6 +14,7 @@ import json
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
@@ -22,8 +23,10 @@ from flowyarn.client.job_client import RestJobClient
 from flowyarn.client.operations import POLL_GROWTH, POLL_LAST_S, begin, carry_out
 from flowyarn.client.rest_client import RestClient
 from flowyarn.connectors.files.filesystems import absolute
+from flowyarn.deployment.interrupts import postponed_interrupts
 from flowyarn.errors import ClusterError, FlowyarnError, JobCancelledError
 from flowyarn.system.ids import random_id
+from flowyarn.system.termination import ending_in_order
 from flowyarn_engine.graph.job_file import APPLIED, read_job
 
 if TYPE_CHECKING:
@@ -100,16 +103,22 @@ class Upgrades:
                 one runs.
         """
         old = self._submission(old_id)
-        savepoint = self.stop(name, old_id, stateless=stateless)
-        try:
-            self.start(name, new, savepoint)
-        except BaseException as error:  # also Ctrl-C
-            self._say(f"{name}: did not come up; the old version goes on")
-            job_id = self._submit(old, savepoint)
-            hint = f"the old version runs on as job {job_id}; mend the new one and try again"
-            if isinstance(error, FlowyarnError):
-                error.hint = f"{error.hint}; {hint}" if error.hint else hint
-            raise
+        tell = partial(self._say, f"{name}: the job is being stopped; it is started again then")
+        with ending_in_order():  # CI systems and schedulers end a command by SIGTERM
+            # A stop cannot be taken back: only its savepoint lets the old version go on.
+            with postponed_interrupts(tell) as interrupted:
+                savepoint = self.stop(name, old_id, stateless=stateless)
+            try:
+                if interrupted.is_set():
+                    raise KeyboardInterrupt
+                self.start(name, new, savepoint)
+            except BaseException as error:
+                self._say(f"{name}: did not come up; the old version goes on")
+                job_id = self._submit(old, savepoint)
+                hint = f"the old version runs on as job {job_id}; mend the new one and try again"
+                if isinstance(error, FlowyarnError):
+                    error.hint = f"{error.hint}; {hint}" if error.hint else hint
+                raise
 
     def stop(self, name: str, job_id: str, *, stateless: bool = False) -> str | None:
         """Stop a job; gives its savepoint.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import signal
 from types import SimpleNamespace
 from typing import Any
 
@@ -106,6 +107,21 @@ def test_who_gives_up_waiting_leaves_the_old_version(monkeypatch: pytest.MonkeyP
         upgrades_of(cluster, interrupted).upgrade("job", submission(), "0" * 32)
     new, again = cluster.submitted
     assert new.savepoint_path == again.savepoint_path == "/savepoint-1"
+
+
+def test_a_command_that_is_ended_during_the_stop_starts_the_old_version_again() -> None:
+    class Terminating(Cluster):
+        def post(self, path: str, body: Any = None) -> Any:
+            if path.endswith("/stop"):
+                signal.raise_signal(signal.SIGTERM)
+            return super().post(path, body)
+
+    cluster, new = Terminating(), submission()
+    new.graph.name = "new"
+    with pytest.raises(KeyboardInterrupt):
+        upgrades_of(cluster).upgrade("job", new, "0" * 32)
+    [again] = cluster.submitted
+    assert (again.name, again.savepoint_path) == ("job", "/savepoint-1")
 
 
 def test_a_job_that_never_came_up_is_still_where_it_began() -> None:

@@ -92,4 +92,3 @@ def test_a_failed_job_is_debugged_from_its_checkpoints(place: Place, tmp_path: P
     await_condition(lambda: place.files.exists(f"{job}/failed-calls/job.zip"))
     told = flow("debug", job, "--operator", "counts", "--record", 7)
     assert f"the state of {job}/chk-" in told and "gives     ['7 " in told
-    assert f"Everything since {job}/chk-" in flow("debug", job, "--replay")

@@ -11,10 +11,12 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from decimal import Decimal
 from enum import Enum
+from functools import cached_property
 from typing import Any, Final, TypeVar
 
 from flowyarn.errors import ProgramError
 from flowyarn.records.data_types import DataType, DataTypes
+from flowyarn.table.sql.chains import logical
 from flowyarn.table.sql.expressions import text_literal, type_of_number
 from flowyarn.table.sql.nodes import (
     PLUS,
@@ -87,6 +89,8 @@ _OF_WINDOWS: Final = {"start": "START", "end": "END", "rowtime": "ROWTIME", "pro
 #: Methods of PyFlink that are missing here. They are listed so that they are not taken for fields
 #: of rows.
 _ABSENT: Final = ("flatten",)
+#: Attributes of expressions that are no methods of PyFlink's, or give no other value.
+_OURS: Final = ("alias", "item", "made", "more_names")
 _UNITS: Final = {
     "milli": 1, "millis": 1, "second": 1000, "seconds": 1000, "minute": 60_000, "minutes": 60_000,
     "hour": 3_600_000, "hours": 3_600_000, "day": 86_400_000, "days": 86_400_000,
@@ -165,6 +169,13 @@ def _binary(name: str, swapped: bool = False) -> Callable[..., Any]:
     return operator
 
 
+def _logical(name: str, swapped: bool = False) -> Callable[..., Any]:
+    def operator(self: Expression, other: Any) -> Expression:
+        return _Chain(name, (other, self) if swapped else (self, other))
+
+    return operator
+
+
 class Queried(ABC):
     """What can stand in an expression as a query: a table."""
 
@@ -211,8 +222,8 @@ class Expression:
     __ne__ = _binary("<>")
     __lt__, __le__ = _binary("<"), _binary("<=")
     __gt__, __ge__ = _binary(">"), _binary(">=")
-    __and__, __rand__ = _binary("AND"), _binary("AND", True)
-    __or__, __ror__ = _binary("OR"), _binary("OR", True)
+    __and__, __rand__ = _logical("AND"), _logical("AND", True)
+    __or__, __ror__ = _logical("OR"), _logical("OR", True)
     __pow__ = _binary("POWER")
 
     def __invert__(self) -> Expression:
@@ -309,7 +320,8 @@ class Expression:
 
     def extract(self, time_interval_unit: Any) -> Expression:
         """A part of a time."""
-        unit = Word(getattr(time_interval_unit, "name", str(time_interval_unit)).upper())
+        given = time_interval_unit
+        unit = Word(given.name if isinstance(given, Enum) else str(given).upper())
         return self.made(Call("EXTRACT", (unit, self.node)))
 
     def _trimmed(self, side: str, character: Any) -> Expression:
@@ -417,6 +429,24 @@ class Expression:
         return Literal(length, DataType("INTERVAL_DAY_TIME", (), False))
 
 
+class _Chain(Expression):
+    """Conditions with AND, or OR, between them. A loop may add thousands, so the tree is made last."""
+
+    def __init__(self, operator: str, sides: Sequence[Any]) -> None:
+        self.given_name = None
+        self.functions = [one for x in sides if isinstance(x, Expression) for one in x.functions]
+        self._operator = operator
+        self._operands: list[Node] = []
+        for side in sides:
+            is_same = isinstance(side, _Chain) and side._operator == operator
+            self._operands += side._operands if is_same else [node_of(side)]
+
+    @cached_property
+    def node(self) -> Node:  # type: ignore[override]
+        """Its syntax tree."""
+        return logical(self._operator, self._operands)
+
+
 class _Method(Expression):
     """A function of an expression: `col("a").sum` without arguments, `col("a").like("x%")` with."""
 
@@ -428,6 +458,15 @@ class _Method(Expression):
     def __call__(self, *arguments: Any) -> Expression:
         nodes = tuple(map(node_of, arguments))
         return self._value.made(Call(self._function, (self._value.node, *nodes)), *arguments)
+
+
+def method_names() -> list[str]:
+    """The names of all methods that make an expression of another."""
+    from flowyarn.table.functions.places import function_names
+
+    own = [name for name in vars(Expression) if not name.startswith("_") and name not in _OURS]
+    functions = [name.lower() for name in function_names() if name.isidentifier()]
+    return [*functions, *own, *_FUNCTIONS, *_OF_WINDOWS, *_UNITS, *_MONTHS]
 
 
 def named_functions(expressions: Sequence[Expression]) -> dict[str, Any]:

@@ -17,6 +17,7 @@ from flowyarn.table.catalog_store import CatalogStore
 from flowyarn.table.evaluation.calculation import time_zone
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.expression import Expression, named_functions, with_users_operators
+from flowyarn.table.expression_texts import with_method_calls
 from flowyarn.table.functions.outside import as_local, replaced
 from flowyarn.table.outside_tables import ChangeableTables
 from flowyarn.table.plan.builder import project
@@ -26,6 +27,7 @@ from flowyarn.table.plan.relations import Relation
 from flowyarn.table.plan.tables import table_relation
 from flowyarn.table.schema import Schema
 from flowyarn.table.sinks import Insertion, write, written
+from flowyarn.table.sql.chains import too_deep
 from flowyarn.table.sql.nodes import Query
 from flowyarn.table.sql.tokens import SqlText
 from flowyarn.table.table_config import TableConfig
@@ -93,12 +95,20 @@ class Session:
         settings = self.config.settings
         zone = time_zone(settings.zone)
         self.catalogs.settled(zone, settings.batch)
-        return QueryBinder(text, self.catalogs, zone, batch=settings.batch).query(query)
+        try:
+            return QueryBinder(text, self.catalogs, zone, batch=settings.batch).query(query)
+        except RecursionError:
+            raise too_deep() from None
 
     def bound_expressions(self, query: Query, expressions: Sequence[Expression]) -> Relation:
         """The relation that a query of the Table API means, which has these expressions."""
         self.catalogs.functions.update(named_functions(expressions))
-        return self.bound(with_users_operators(query, self.catalogs.functions), SqlText(""))
+        functions = self.catalogs.functions
+        try:
+            query = with_users_operators(with_method_calls(query, functions), functions)
+        except RecursionError:
+            raise too_deep() from None
+        return self.bound(query, SqlText(""))
 
     def name_of(self, relation: Relation) -> str:
         """A name that SQL can use for a query; the same each time."""

@@ -207,14 +207,14 @@ class Table(Queried):
 
     # ---------------------------------------------------------------------------- several tables
 
-    def _joined(self, kind: str, right: Node, predicate: Any) -> Table:
+    def _joined(self, kind: str, right: Node, predicate: Any, *used: Expression) -> Table:
         condition = None if predicate is None else as_expression(predicate)
         node = None if condition is None else condition.node
         join = Join(
             "CROSS" if node is None and kind == "INNER" else kind, self._source, right, node
         )
         select = Select((SelectItem(Star()),), join)
-        return self._query(select, [] if condition is None else [condition])
+        return self._query(select, used if condition is None else [*used, condition])
 
     def join(self, right: Table, join_predicate: Any = None) -> Table:
         """Pairs of rows of two tables; columns of both have different names."""
@@ -234,7 +234,7 @@ class Table(Queried):
 
     def join_lateral(self, table_function_call: Any, join_predicate: Any = None) -> Table:
         """Each row beside those that a table function makes of it."""
-        return self._lateral("CROSS", table_function_call, join_predicate)
+        return self._lateral("INNER", table_function_call, join_predicate)
 
     def left_outer_join_lateral(
         self, table_function_call: Any, join_predicate: Any = None
@@ -243,12 +243,9 @@ class Table(Queried):
         return self._lateral("LEFT", table_function_call, join_predicate)
 
     def _lateral(self, kind: str, call: Any, predicate: Any) -> Table:
-        if predicate is not None:
-            raise ProgramError("a lateral join has no condition here", hint="filter its result")
         found = self._call(call)
         function = TableFunction(found.node, _alias_of(found))  # type: ignore[arg-type]
-        join = Join(kind, self._source, function)
-        return self._query(Select((SelectItem(Star()),), join), [found])
+        return self._joined(kind, function, predicate, found)
 
     def union_all(self, right: Table) -> Table:
         """The rows of both tables."""

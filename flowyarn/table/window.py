@@ -6,14 +6,14 @@ table.window(Tumble.over(lit(10).minutes).on(col("ts")).alias("w")).group_by(col
 from __future__ import annotations
 
 import datetime
-import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from flowyarn.errors import ProgramError
 from flowyarn.table.expression import Expression, node_of
-from flowyarn.table.expressions import col, lit, row_interval
+from flowyarn.table.expression_texts import as_expression, as_expressions
 from flowyarn.table.plan.row_windows import ROW_WINDOWS
 from flowyarn.table.sql.nodes import Call, Frame, FrameBound, Literal, Name, Node, SortItem
 from flowyarn.table.sql.nodes import Over as OverNode
@@ -21,21 +21,20 @@ from flowyarn.table.sql.nodes import Over as OverNode
 __all__ = ["GroupWindow", "Over", "OverWindow", "Session", "Slide", "Tumble"]
 
 
-def _expression(value: Any) -> Expression:
-    return col(value) if isinstance(value, str) else value
+def _limit(value: Any) -> Node:
+    """Where a window with `over` begins or ends; a text is an expression: `"2.rows"`."""
+    return as_expression(value).node if isinstance(value, str) else node_of(value)
 
 
 def _length(value: Expression | str) -> Expression:
     """How long windows are. Programs of PyFlink before 1.13 write `"10.minutes"` and `"2.rows"`."""
     if not isinstance(value, str):
         return value
-    written = re.fullmatch(r"(\d+)\.([a-z]+)", value)
-    if written and written[2] in ("row", "rows"):
-        return row_interval(int(written[1]))
-    length = getattr(lit(int(written[1])), written[2], None) if written else None
-    if not isinstance(length, Expression):
-        raise ProgramError(f"{value!r} is no length of a window", hint="lit(10).minutes")
-    return length
+    with suppress(ProgramError):
+        length = as_expression(value)
+        if isinstance(length.node, Literal):
+            return length
+    raise ProgramError(f"{value!r} is no length of a window", hint="lit(10).minutes")
 
 
 class GroupWindow:
@@ -65,7 +64,7 @@ class _Open:
 
     def on(self, time_field: Any) -> _Open:
         """The column that windows go by."""
-        return _Open(self._kind, self._lengths, _expression(time_field))
+        return _Open(self._kind, self._lengths, as_expression(time_field))
 
     def alias(self, alias: str) -> GroupWindow:
         """Give the windows a name."""
@@ -133,11 +132,11 @@ class OverWindowPartitioned:
     """A window of which the order is not said yet."""
 
     def __init__(self, partition_by: Sequence[Any]) -> None:
-        self._partition_by = tuple([_expression(one).node for one in partition_by])
+        self._partition_by = tuple([one.node for one in as_expressions(partition_by)])
 
     def order_by(self, order_by: Any) -> OverWindowPartitionedOrdered:
         """The rows' time."""
-        node = _expression(order_by).node
+        node = as_expression(order_by).node
         item = node if isinstance(node, SortItem) else SortItem(node)
         return OverWindowPartitionedOrdered(OverNode(self._partition_by, (item,)))
 
@@ -150,7 +149,7 @@ class OverWindowPartitionedOrdered:
 
     def preceding(self, preceding: Any) -> OverWindowPartitionedOrdered:
         """How many rows before each row, or for how long before it, count."""
-        node: Node = node_of(preceding)
+        node = _limit(preceding)
         now = FrameBound(node_of(0))
         if isinstance(node, Name) and node.parts[0] in _UNBOUNDED:
             frame = Frame(_UNBOUNDED[node.parts[0]], FrameBound(None), now)
@@ -161,7 +160,7 @@ class OverWindowPartitionedOrdered:
 
     def following(self, following: Any) -> OverWindowPartitionedOrdered:
         """Where the window ends: at each row itself."""
-        node = node_of(following)
+        node = _limit(following)
         if not isinstance(node, Name) or node.parts[0] not in ("$current_row", "$current_range"):
             raise ProgramError("a window ends at CURRENT_ROW or CURRENT_RANGE")
         return self

@@ -38,6 +38,7 @@ from flowyarn.table import (
 from flowyarn.table.catalog import CatalogDescriptor, ObjectPath
 from flowyarn.table.expressions import (
     col,
+    lit,
     range_,
     row,
     source_watermark,
@@ -496,3 +497,14 @@ def test_collect_counts_values(tables: TableEnvironment) -> None:
     with counts.select(col("c"), col("c").cast(STRING)).execute().collect() as rows:
         *_, last = rows
     assert list(last) == [{1: 2, 3: 1}, "{1=2, 3=1}"]
+
+
+def test_a_lateral_join_has_a_condition(tables: TableEnvironment) -> None:
+    upto = udtf(lambda n: range(n), result_types=[BIGINT])
+    odd = udf(lambda n: n % 2 == 1, result_type="BOOLEAN")
+    table = tables.from_elements([(0,), (2,), (4,)], ["n"])
+    joined = table.join_lateral(upto(table.n).alias("m"), odd(col("m")))
+    assert rows(joined) == [Row(2, 1), Row(4, 1), Row(4, 3)]
+    assert len(rows(table.left_outer_join_lateral(upto(table.n).alias("m"), lit(True)))) == 7
+    with pytest.raises(SqlError, match="LEFT JOIN ... ON TRUE"):
+        table.left_outer_join_lateral(upto(table.n).alias("m"), odd(col("m")))

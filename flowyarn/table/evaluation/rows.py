@@ -30,6 +30,7 @@ from flowyarn.table.plan.expressions import (
     rewrite,
     walk,
 )
+from flowyarn.table.sql.chains import too_deep
 
 #: Constants of these types are written as literals into the generated Python source.
 _WRITTEN: Final = (int, str, bool, type(None))
@@ -220,7 +221,14 @@ def _function(source: RowSource, result: str) -> RowFunction:
         add({result})
     return made
 """
-    exec(compile(text, "<SQL>", "exec"), source.names)
+    try:
+        code = compile(text, "<SQL>", "exec")
+    except (RecursionError, MemoryError):  # Python's parser raises the latter for its own stack
+        raise too_deep() from None
+    except SyntaxError as error:
+        assert "too many nested" in error.msg, text
+        raise too_deep() from None
+    exec(code, source.names)
     function: RowFunction = source.names["calculate"]
     return function
 

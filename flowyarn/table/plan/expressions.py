@@ -14,6 +14,7 @@ from typing import Any
 
 from flowyarn.records.data_types import DataType, DataTypes
 from flowyarn.table.plan.type_rules import INTEGERS, TEXTS
+from flowyarn.table.sql.chains import chained
 
 
 @dataclass(frozen=True)
@@ -227,11 +228,10 @@ def conjuncts(condition: Expression | None) -> list[Expression]:
 
 def conjunction(conditions: list[Expression]) -> Expression | None:
     """One condition that is true where all are; None for none."""
-    joined: Expression | None = None
-    for condition in conditions:
-        if joined is None:
-            joined = condition
-        else:
-            nullable = joined.data_type.nullable or condition.data_type.nullable
-            joined = Apply(DataTypes.BOOLEAN(nullable), "AND", (joined, condition))
-    return joined
+    return chained(conditions, _both) if conditions else None
+
+
+def _both(left: Expression, right: Expression) -> Expression:
+    """What is true where two conditions are."""
+    nullable = left.data_type.nullable or right.data_type.nullable
+    return Apply(DataTypes.BOOLEAN(nullable), "AND", (left, right))

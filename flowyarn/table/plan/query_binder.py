@@ -30,7 +30,7 @@ from flowyarn.table.plan.relations import Literals, Relation, Union
 from flowyarn.table.plan.scope import InnerScope, Scope, renamed
 from flowyarn.table.plan.source_binder import NOTHING, equals
 from flowyarn.table.plan.type_rules import common_type
-from flowyarn.table.plan.values import ValueQueries, conditions, parts_of, without_not
+from flowyarn.table.plan.values import ValueQueries, conditions, filters, parts_of, without_not
 from flowyarn.table.sql.nodes import (
     BoundTable,
     Call,
@@ -247,7 +247,7 @@ class QueryBinder(LateralBinder):
             scope = Scope.of(relation)
         else:
             relation, scope = self.source(select.relation)
-        for part in [] if select.where is None else conditions(select.where):
+        for part in [] if select.where is None else filters(select.where):
             inner, negated = without_not(part)
             if isinstance(inner, InQuery | Exists):
                 relation = self._partners(inner, relation, scope, "ANTI" if negated else "SEMI")

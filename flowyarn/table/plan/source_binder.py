@@ -9,12 +9,19 @@ from functools import singledispatchmethod
 from typing import Any, Final, Protocol
 
 from flowyarn.config.units import parse_duration
-from flowyarn.records.data_types import DataTypes, RowField
+from flowyarn.records.data_types import RowField
 from flowyarn.table.functions.registry import BuiltIn, built_ins
-from flowyarn.table.plan.builder import beside, identity, join, project, split_keys, unsorted
+from flowyarn.table.plan.builder import (
+    beside,
+    filtered,
+    identity,
+    join,
+    project,
+    split_keys,
+    unsorted,
+)
 from flowyarn.table.plan.expression_binder import ExpressionBinder, Functions
 from flowyarn.table.plan.expressions import (
-    Apply,
     Expression,
     Reference,
     conjunction,
@@ -86,11 +93,6 @@ def equals() -> BuiltIn:
 def is_true(condition: Node | None) -> bool:
     """Whether a join has no condition: there is none, or it is ON TRUE."""
     return condition is None or (isinstance(condition, Literal) and condition.value is True)
-
-
-def _and(left: Expression, right: Expression) -> Expression:
-    nullable = left.data_type.nullable or right.data_type.nullable
-    return Apply(DataTypes.BOOLEAN(nullable), "AND", (left, right))
 
 
 def _latest(relation: Relation) -> tuple[Rank, list[tuple[str, Expression]]] | None:
@@ -235,7 +237,7 @@ class SourceBinder:
                     for one in (left_scope, right_scope)]  # fmt: skip
             columns = [both.reference(pair[0]), both.reference(width + pair[1])]
             equal = self._binder(both, scope).built_in(equals(), list(columns), node)
-            condition = equal if condition is None else _and(condition, equal)
+            condition = equal if condition is None else conjunction([condition, equal])
             scope = scope.without([width + pair[1]])
         kind = "INNER" if node.kind == "CROSS" else node.kind
         if as_of is not None:
@@ -336,12 +338,16 @@ class SourceBinder:
         self, node: Join, left: Relation, scope: Scope, function: TableFunction
     ) -> tuple[Relation, Scope]:
         """Each row with those that a function makes of it."""
-        if not is_true(node.condition) or node.kind not in ("INNER", "CROSS", "LEFT"):
+        outer = node.kind == "LEFT" and is_true(node.condition)
+        if not outer and node.kind not in ("INNER", "CROSS"):
             raise self._text.error(
-                "a table function is joined by CROSS JOIN, or by LEFT JOIN ... ON TRUE",
+                "a table function is joined by JOIN, CROSS JOIN, or by LEFT JOIN ... ON TRUE",
                 node.position,
             )
-        return self._correlated(left, scope, function, outer=node.kind == "LEFT")
+        rows, scope = self._correlated(left, scope, function, outer)
+        if node.condition is None or is_true(node.condition):
+            return rows, scope
+        return filtered(rows, self._binder(rows, scope).condition(node.condition, "ON")), scope
 
     def _correlated(
         self, left: Relation, scope: Scope, node: TableFunction, outer: bool

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from itertools import groupby
 from typing import Any, Final, Protocol
 
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataTypes
 from flowyarn.table.plan.scope import Scope
+from flowyarn.table.sql.chains import CHAIN_MAX, logical
 from flowyarn.table.sql.nodes import (
     Alias,
     AllQuery,
@@ -131,15 +133,15 @@ class ValueQueries:
 
     def filter(self, condition: Node | None) -> Node | None:
         """A WHERE with columns in place of queries, but for those that rows are filtered by."""
-        conditions_left: Node | None = None
+        left: list[Node] = []
         for part in [] if condition is None else conditions(condition):
             inner, negated = without_not(part)
             if isinstance(inner, Exists | InQuery):
                 inner = self._without_groups(inner)
                 part = Call("NOT", (inner,), position=part.position) if negated else inner
             is_filter = isinstance(inner, Exists | InQuery)
-            conditions_left = _both(conditions_left, part if is_filter else self.replaced(part))
-        return conditions_left
+            left.append(part if is_filter else self.replaced(part))
+        return logical("AND", left) if left else None
 
     def _without_groups(self, node: _QueryNode) -> Node:
         """What says the same, if a query of groups depends on the row around it.
@@ -299,10 +301,10 @@ class ValueQueries:
             return [], select.where
         scope = self._sources.source(select.relation)[1]
         ties: list[Tie] = []
-        rest: Node | None = None
+        rest: list[Node] = []
         for part in conditions(select.where):
             if self._is_of(scope, part):
-                rest = _both(rest, part)
+                rest.append(part)
                 continue
             sides = part.arguments if isinstance(part, Call) and part.name == "=" else ()
             inner = [side for side in sides if self._is_of(scope, side) and any(_names(side))]
@@ -314,7 +316,7 @@ class ValueQueries:
                     "WHERE inner.key = outer.key; or write a JOIN",
                 )
             ties.append((inner[0], sides[1 - sides.index(inner[0])]))
-        return ties, rest
+        return ties, logical("AND", rest) if rest else None
 
     def _check_names(self, scope: Scope, part: Node) -> None:
         """Refuse names that neither a query has nor the row around it."""
@@ -411,6 +413,21 @@ def conditions(condition: Node) -> list[Node]:
     if isinstance(condition, Call) and condition.name == "AND":
         return [part for argument in condition.arguments for part in conditions(argument)]
     return [condition]
+
+
+def filters(condition: Node) -> list[Node]:
+    """The parts of a condition by which rows are filtered in turn.
+
+    Each filter is merged with those before it, which takes quadratic time: so of many parts only
+    those with a query stand alone.
+    """
+    parts = conditions(condition)
+    if len(parts) <= CHAIN_MAX:
+        return parts
+    runs = groupby(parts, lambda part: isinstance(without_not(part)[0], InQuery | Exists))
+    return [
+        part for alone, run in runs for part in (run if alone else [logical("AND", list(run))])
+    ]
 
 
 def parts_of(node: Any) -> list[Node]:

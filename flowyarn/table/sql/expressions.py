@@ -5,10 +5,11 @@ from __future__ import annotations
 import datetime
 from collections.abc import Callable
 from decimal import Decimal
-from functools import partial, reduce
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from flowyarn.records.data_types import DataType, DataTypes
+from flowyarn.table.sql.chains import chained
 from flowyarn.table.sql.json_calls import JSON_CALLS, json_aggregate, json_call
 from flowyarn.table.sql.nodes import (
     AllQuery,
@@ -68,8 +69,6 @@ UNITS: Final = [
 ]
 _SECONDS: Final = {"SECOND": 1, "MINUTE": 60, "HOUR": 3600, "DAY": 86400, "WEEK": 604800}
 _MONTHS: Final = {"MONTH": 1, "QUARTER": 3, "YEAR": 12}
-#: So many operands of AND or OR are nested from left to right; of more, groups of this size are.
-_GROUP: Final = 32
 
 
 class ExpressionParser(TokenReader):
@@ -96,18 +95,13 @@ class ExpressionParser(TokenReader):
         return self._logical("AND", self._negation)
 
     def _logical(self, operator: str, operand: Callable[[], Node]) -> Node:
-        """Operands between AND or OR. Tools write thousands, so they make no tree of that depth."""
+        """Operands between AND or OR."""
         parts = [(-1, operand())]
         while self.at(operator):
             position = self.token.position
             self.advance()
             parts.append((position, operand()))
-        while len(parts) > 1:
-            parts = [
-                reduce(partial(_joined, operator), parts[start : start + _GROUP])
-                for start in range(0, len(parts), _GROUP)
-            ]
-        return parts[0][1]
+        return chained(parts, partial(_joined, operator))[1]
 
     def _left_to_right(self, operand: Callable[[], Node], operators: tuple[str, ...]) -> Node:
         left = operand()
@@ -292,7 +286,7 @@ class ExpressionParser(TokenReader):
             return Star(tuple(parts), position=position)
         return Name(tuple(parts), position=position)
 
-    def _written_number(self) -> Literal:
+    def _written_number(self) -> Node:
         token = self.advance()
         if "e" in token.text.lower():
             return _number(float(token.text), token.position)

@@ -56,6 +56,9 @@ _ESCAPED: Final = re.compile(r"\\([0-9a-fA-F]{4})")
 class SqlText:
     """A text of SQL that knows where things stand in it."""
 
+    #: Matches a token, or what stands between two.
+    pattern = _TOKEN
+
     def __init__(self, text: str) -> None:
         self.text = text
 
@@ -80,15 +83,19 @@ class SqlText:
         """
         tokens, position = [], 0
         while position < len(self.text):
-            match = _TOKEN.match(self.text, position)
+            match = self.pattern.match(self.text, position)
             if match is None:
                 raise self._unreadable(position)
             if match.lastgroup != "space":
-                tokens.append(_token(match))
+                tokens.append(self.token(match))
             position = match.end()
         end = len(self.text.rstrip())
         tokens.append(Token(TokenKind.END, "the end of the statement", end, end))
         return tokens
+
+    def token(self, match: re.Match[str]) -> Token:
+        """The token that `pattern` has matched."""
+        return _token(match)
 
     def _unreadable(self, position: int) -> SqlError:
         character = self.text[position]

@@ -328,7 +328,9 @@ class CsvParser:
         try:
             table = self._read(data, self._types)
         except pa.ArrowInvalid:
-            if not self._times:
+            if self._schema.allow_further_columns:
+                data = _without_further_columns(data, self._schema)
+            elif not self._times:
                 raise
             table = self._read_with_spaces(data)
         arrays: list[Any] = []
@@ -402,6 +404,17 @@ class CsvParser:
             detail=f"line: {text}\nexpected: {self._schema}\nreason: {reason}",
             hint="correct the line, or declare the columns as they are",
         )
+
+
+def _without_further_columns(data: bytes, schema: CsvSchema) -> bytes:
+    """Records with as many columns as the schema has, at most: Arrow cannot leave others out."""
+    between = re.escape(schema.column_separator)
+    value = rf"[^{between}\r\n]*"
+    if schema.quote_char is not None:
+        quote = re.escape(schema.quote_char)
+        value = f"(?:{quote}[^{quote}]*{quote})*{value}"
+    record = f"^({value}(?:{between}{value}){{0,{len(schema) - 1}}})(?:{between}{value})*"
+    return re.sub(record.encode(), rb"\1", data, flags=re.MULTILINE)
 
 
 def _split_arrays(texts: pa.Array, separator: str, list_type: pa.DataType) -> pa.Array:

@@ -54,6 +54,8 @@ class CsvSchema:
     use_header: bool = False
     strict_headers: bool = False
     skip_first_data_row: bool = False
+    #: Whether lines that are read may have columns behind these. Not with `escape_char`.
+    allow_further_columns: bool = False
 
     @staticmethod
     def builder() -> CsvSchemaBuilder:

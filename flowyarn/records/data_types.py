@@ -145,10 +145,17 @@ class RowType(DataType):
             data_type: of a field that is given by its name.
         """
         if isinstance(field, str):
-            assert data_type is not None, f"the type of {field!r} is missing"
+            if data_type is None:
+                raise ValueError(f"the type of {field!r} is missing")
             field = RowField(field, data_type)
         object.__setattr__(self, "parameters", (*self.fields, field))
         return self
+
+    def __getitem__(self, key: str | int | slice) -> Any:
+        """A field by its name or position; a slice is a row of some fields."""
+        if isinstance(key, str):
+            return dict(zip(self.names, self.fields, strict=True))[key]
+        return RowType(self.fields[key]) if isinstance(key, slice) else self.fields[key]
 
     def __len__(self) -> int:
         return len(self.fields)

@@ -8,6 +8,13 @@ t_env.execute_sql("SELECT n, COUNT(*) FROM numbers GROUP BY n").print()
 from flowyarn.common.types import Row, RowKind
 from flowyarn.records.data_types import DataType, DataTypes, RowType
 from flowyarn.table.changelog_mode import ChangelogMode
+from flowyarn.table.csv_tables import (
+    CsvTableSink,
+    CsvTableSource,
+    TableSink,
+    TableSource,
+    WriteMode,
+)
 from flowyarn.table.data_view import DataView, ListView, MapView
 from flowyarn.table.environment_settings import EnvironmentSettings
 from flowyarn.table.explain_detail import ExplainDetail
@@ -39,6 +46,8 @@ __all__ = [
     "AggregateFunction",
     "BatchTableEnvironment",
     "ChangelogMode",
+    "CsvTableSink",
+    "CsvTableSource",
     "DataType",
     "DataTypes",
     "DataView",
@@ -68,5 +77,8 @@ __all__ = [
     "TableFunction",
     "TableResult",
     "TableSchema",
+    "TableSink",
+    "TableSource",
     "WindowGroupedTable",
+    "WriteMode",
 ]

@@ -39,6 +39,13 @@ class EnvironmentSettings:
         """The options."""
         return self.configuration
 
+    to_configuration = get_configuration
+
+    @staticmethod
+    def from_configuration(config: Configuration) -> EnvironmentSettings:
+        """Settings with these options."""
+        return EnvironmentSettings.new_instance().with_configuration(config).build()
+
     class Builder:
         """Collects settings."""
 

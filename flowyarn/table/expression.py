@@ -430,7 +430,7 @@ class Expression:
 
 
 class _Chain(Expression):
-    """Conditions with AND, or OR, between them. A loop may add thousands, so the tree is made last."""
+    """Conditions joined by AND, or by OR. A loop may add thousands, so the tree is made last."""
 
     def __init__(self, operator: str, sides: Sequence[Any]) -> None:
         self.given_name = None

@@ -145,7 +145,7 @@ def call(f: Any, *args: Any) -> Expression:
     if not isinstance(f, str):
         called: Expression = f(*args)
         return called
-    return _call(f, *args)
+    return _call(f.upper(), *args)  # as SQL is read: built-in functions are known in upper case
 
 
 def _call(name: str, *args: Any) -> Expression:

@@ -11,6 +11,7 @@ from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataTypes
 from flowyarn.table import connectors
 from flowyarn.table.connectors.base import SINK_PARALLELISM, Accepts
+from flowyarn.table.csv_tables import CsvTableSink, TableSink, WriteMode
 from flowyarn.table.functions.outside import as_text, changes, replaced
 from flowyarn.table.plan.builder import filtered, project
 from flowyarn.table.plan.expression_binder import adapted
@@ -26,6 +27,9 @@ from flowyarn.table.plan.type_rules import (
 )
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.translation import Settings, Translation
+
+#: What programs import from `pyflink.table.sinks`.
+__all__ = ["CsvTableSink", "TableSink", "WriteMode"]
 
 _TEXT: Final = DataTypes.STRING(False)
 _TRUTH: Final = DataTypes.BOOLEAN(False)

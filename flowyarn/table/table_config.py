@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime
-from typing import Any
+from typing import Any, Final
 
 from flowyarn.common.config_options import format_value
 from flowyarn.common.configuration import Configuration
@@ -14,6 +14,8 @@ from flowyarn.table.sql_dialect import SqlDialect
 from flowyarn.table.translation import Settings
 
 __all__ = ["TableConfig"]
+
+_CODE_LENGTH: Final = "table.generated-code.max-length"
 
 
 class TableConfig:
@@ -96,6 +98,22 @@ class TableConfig:
     ) -> None:
         """`set_idle_state_retention(min_time)`, as older programs say it."""
         self.set_idle_state_retention(min_time)
+
+    def get_min_idle_state_retention_time(self) -> int:
+        """`get_idle_state_retention`, in milliseconds."""
+        return self._configuration.get(options.TABLE_STATE_TTL).to_millis()
+
+    def get_max_idle_state_retention_time(self) -> int:
+        """When such state is gone at the latest; Flink says half as long again."""
+        return self.get_min_idle_state_retention_time() * 3 // 2
+
+    def set_max_generated_code_length(self, max_generated_code_length: int) -> None:
+        """Set an option that tunes Flink's Java code: jobs leave it out, as all such options."""
+        self.set(_CODE_LENGTH, max_generated_code_length)
+
+    def get_max_generated_code_length(self) -> int:
+        """What was set, or Flink's default."""
+        return int(self.get(_CODE_LENGTH, "4000"))
 
     @property
     def settings(self) -> Settings:

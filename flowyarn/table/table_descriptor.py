@@ -36,9 +36,9 @@ class TableDescriptor:
         """Start with the name of a connector."""
         return TableDescriptor.Builder(connector)
 
-    def get_schema(self) -> Schema:
-        """The columns."""
-        return self.schema
+    def get_schema(self) -> Schema | None:
+        """The columns; None if none were declared."""
+        return None if self.schema == Schema() else self.schema
 
     def get_options(self) -> dict[str, str]:
         """The connector's options."""

@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from flowyarn.common.configuration import Configuration
 from flowyarn.common.typeinfo import RowTypeInfo, TupleTypeInfo, TypeInformation, Types
 from flowyarn.datastream import DataStream, RuntimeExecutionMode, StreamExecutionEnvironment
-from flowyarn.errors import ProgramError, SqlError
+from flowyarn.errors import ProgramError, SqlError, check_argument
 from flowyarn.records.data_types import DataType, RowField, RowType
 from flowyarn.table import connectors
 from flowyarn.table.catalog import Catalog, CatalogDescriptor, View
 from flowyarn.table.changelog_mode import ChangelogMode
+from flowyarn.table.csv_tables import TableSink, TableSource
+from flowyarn.table.descriptors import ConnectorDescriptor, ConnectTableDescriptor
 from flowyarn.table.elements import table_of
 from flowyarn.table.environment_settings import EnvironmentSettings
 from flowyarn.table.explain_detail import ExplainDetail
@@ -42,6 +44,7 @@ from flowyarn.table.table_config import TableConfig
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.table_result import TableResult
 from flowyarn.table.udf import wrapped
+from flowyarn.util.java_names import NoJvmError, no_jvm
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -121,6 +124,10 @@ class TableEnvironment:
         else:
             self.execute_sql(stmt)
 
+    def insert_into(self, target_path: str, table: Table) -> None:
+        """Have the next `execute` write the rows of a table to another (PyFlink 1.13)."""
+        table.insert_into(target_path)
+
     def execute(self, job_name: str = "") -> None:
         """Run what `sql_update` and `Table.insert_into` have collected (PyFlink 1.13)."""
         self._pending().execute(job_name).wait()
@@ -174,6 +181,25 @@ class TableEnvironment:
 
     def _has(self, path: str) -> bool:
         return self._catalogs.entry(self._catalogs.path(parse_path(path))) is not None
+
+    def register_table_source(self, name: str, table_source: TableSource) -> None:
+        """Give a `CsvTableSource` a name."""
+        check_argument(table_source, TableSource)
+        self.create_temporary_table(name, table_source.descriptor)
+
+    def register_table_sink(self, name: str, table_sink: TableSink) -> None:
+        """Give a `CsvTableSink` a name."""
+        check_argument(table_sink, TableSink)
+        self.create_temporary_table(name, table_sink.descriptor)
+
+    def from_table_source(self, table_source: TableSource) -> Table:
+        """The rows of a `CsvTableSource`."""
+        check_argument(table_source, TableSource)
+        return self.from_descriptor(table_source.descriptor)
+
+    def connect(self, connector_descriptor: ConnectorDescriptor) -> ConnectTableDescriptor:
+        """Describe a table by the module `descriptors` (PyFlink 1.13)."""
+        return ConnectTableDescriptor(self, connector_descriptor)
 
     def register_table(self, name: str, table: Table) -> None:
         """`create_temporary_view`, as PyFlink 1.10 called it."""
@@ -251,6 +277,23 @@ class TableEnvironment:
         """Where functions that are built in come from: there is one module."""
         return ["core"]
 
+    def list_full_modules(self) -> list[Any]:
+        """Refused: its entries are objects of Java. `list_modules` has the names."""
+        raise no_jvm("list_full_modules()")
+
+    def load_module(self, module_name: str, module: Any) -> None:
+        """Refused: modules are functions in Java."""
+        raise no_jvm(f"loading the module {module_name!r}")
+
+    def unload_module(self, module_name: str) -> None:
+        """Refused: the only module stays."""
+        raise no_jvm(f"unloading the module {module_name!r}")
+
+    def use_modules(self, *module_names: str) -> None:
+        """Refuse all but the one module that there is."""
+        if list(module_names) != self.list_modules():
+            raise no_jvm(f"using the modules {list(module_names)}")
+
     def get_catalog(self, catalog_name: str) -> Catalog | None:
         """A catalog by its name; None if there is none."""
         known = catalog_name in self._catalogs.catalog_names()
@@ -317,7 +360,7 @@ class TableEnvironment:
 
     def create_java_temporary_function(self, path: str, function_class_name: str) -> None:
         """Refused: there is no JVM."""
-        raise ProgramError(
+        raise NoJvmError(
             f"{function_class_name} is a class of Java, and there is no JVM",
             hint="write it in Python: @udf(result_type=...)",
         )

@@ -161,7 +161,14 @@ class FunctionWrapper:
             )
         self.function = function
         self.vectorized = vectorized
-        self._deterministic = deterministic
+        self._deterministic = deterministic is not False
+        if isinstance(function, UserDefinedFunction):
+            self._deterministic = function.is_deterministic()
+            if deterministic not in (None, self._deterministic):
+                raise ArgumentValueError(
+                    f"Inconsistent deterministic: {deterministic} and {self._deterministic}",
+                    hint=f"say it once, by {type(function).__name__}.is_deterministic()",
+                )
         self.name = name or getattr(function, "__name__", type(function).__name__)
         self.input_types = None if input_types is None else list(map(as_type, _listed(input_types)))
         self.aliases: tuple[str, ...] = ()
@@ -203,9 +210,7 @@ class FunctionWrapper:
 
     def is_deterministic(self) -> bool:
         """Whether the same arguments always give the same; unless the function says, they do."""
-        if self._deterministic is not None or not isinstance(self.function, UserDefinedFunction):
-            return self._deterministic is not False
-        return self.function.is_deterministic()
+        return self._deterministic
 
     def open(self, runtime_context: RuntimeContext) -> None:
         if isinstance(self.function, UserDefinedFunction):

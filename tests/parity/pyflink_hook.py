@@ -36,6 +36,7 @@ from flowyarn.table import (
     StreamTableEnvironment,
     TableDescriptor,
     TableEnvironment,
+    TableSink,
     connectors,
 )
 from flowyarn.table.connectors.base import Accepts, Connector
@@ -45,6 +46,7 @@ from flowyarn.util.java_names import no_jvm
 #: Where the tests are.
 PACKAGES = ("common", "datastream", "datastream/formats", "datastream/connectors", "table")
 TEST_SECONDS_MAX = 60
+TIMESTAMP = re.compile(r"(\d{4}-\d\d-\d\d) (\d\d:\d\d)(:\d\d)\.(\d+)")
 
 #: Modules of which a name that is not here may be imported, as long as nobody uses it.
 INCOMPLETE = (
@@ -90,12 +92,12 @@ class TestSink(Connector):
         return rows.sink_to(self.sink)
 
 
-class TestTableSink:
+class TestTableSink(TableSink):
     """A table of that connector, as tests made it until PyFlink 1.13."""
 
     def __init__(self, names: list[str], types: list[Any], *_: Any) -> None:
         schema = Schema.new_builder().from_fields(names, types).build()
-        self.table = TableDescriptor.for_connector("test-sink").schema(schema).build()
+        super().__init__(TableDescriptor.for_connector("test-sink").schema(schema).build())
 
 
 class StreamTables(flowyarn.testing.test_case_utils.PyFlinkTestCase):
@@ -115,18 +117,24 @@ class BatchTables(flowyarn.testing.test_case_utils.PyFlinkTestCase):
         return [row.replace(", ", ",") for row in rows]
 
 
-def register_table_sink(environment: TableEnvironment, name: str, sink: TestTableSink) -> None:
-    environment.create_temporary_table(name, sink.table)
+def as_local_time(found: re.Match[str]) -> str:
+    """A java.sql.Timestamp as Java writes a LocalDateTime."""
+    day, minute, second, fraction = found.groups()
+    if int(fraction):
+        return f"{day}T{minute}{second}.{fraction:0<3}"
+    return f"{day}T{minute}{second.removeprefix(':00')}"
 
 
-def results(old: bool) -> list[str]:
-    """The rows that are there after all changes: "+I[1, a]", formerly "1,a"."""
+def results(minor: int) -> list[str]:
+    """The rows that are there after all changes: "+I[1, a]", before PyFlink 1.13 "1,a"."""
     rows: Counter[str] = Counter()
     for text in TestSink.sink.texts():
         rows[text[2:]] += 1 if text.startswith("+") else -1
     TestSink.sink.clear()
     texts = list((+rows).elements())
-    return [one[1:-1].replace(", ", ",") if old else f"+I{one}" for one in texts]
+    if minor >= 16:
+        texts = [TIMESTAMP.sub(as_local_time, one) for one in texts]
+    return [one[1:-1].replace(", ", ",") if minor < 13 else f"+I{one}" for one in texts]
 
 
 class Refusing(type):
@@ -160,23 +168,22 @@ def incomplete(name: str) -> types.ModuleType:
     return module
 
 
-def tables_of_tests(old: bool) -> types.ModuleType:
+def tables_of_tests(minor: int) -> types.ModuleType:
     """`source_sink_utils`, and what it stands on."""
     utils = types.ModuleType("source_sink_utils")
-    utils.results = partial(results, old)
+    utils.results = partial(results, minor)
     utils.TestAppendSink = utils.TestRetractSink = TestTableSink
     flowyarn.testing.source_sink_utils = utils
-    if old:  # there was another planner, too
+    if minor < 13:  # there was another planner, too
         cases = flowyarn.testing.test_case_utils
         cases.PyFlinkBlinkStreamTableTestCase = cases.PyFlinkStreamTableTestCase = StreamTables
         cases.PyFlinkBlinkBatchTableTestCase = cases.PyFlinkBatchTableTestCase = BatchTables
     connectors._CONNECTORS.own["test-sink"] = f"{__name__}:TestSink"
-    TableEnvironment.register_table_sink = register_table_sink
     return utils
 
 
-def only_for_tests(old: bool) -> dict[str, types.ModuleType]:
-    """Modules that PyFlink has for its tests, and py4j; `old`: before 1.13."""
+def only_for_tests(minor: int) -> dict[str, types.ModuleType]:
+    """Modules that PyFlink has for its tests, and py4j; `minor`: 14 for 1.14."""
     util, py4j = types.ModuleType("test_util"), types.ModuleType("py4j")
     util.DataStreamTestSinkFunction = DataStreamTestSinkFunction
     util.SecondColumnTimestampAssigner = SecondColumnTimestampAssigner
@@ -187,7 +194,7 @@ def only_for_tests(old: bool) -> dict[str, types.ModuleType]:
     names = ("py4j", "py4j.protocol", "py4j.java_gateway", "pyflink.pyflink_gateway_server")
     return {
         "pyflink.datastream.tests.test_util": util,
-        "pyflink.testing.source_sink_utils": tables_of_tests(old),
+        "pyflink.testing.source_sink_utils": tables_of_tests(minor),
         "pandas.util.testing": importlib.import_module("pandas.testing"),  # its name until pandas 2
         **dict.fromkeys(names, py4j),
     }
@@ -201,7 +208,7 @@ class Finder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
         version = root / "pyflink" / "version.py"  # of its sources; others are taken for new
         found = version.exists() and re.search(r'"1\.(\d+)\b', version.read_text())
         minor = int(found[1]) if found else 99
-        self.modules = only_for_tests(minor < 13)
+        self.modules = only_for_tests(minor)
         if 13 <= minor < 15:  # each test has an environment of its own
             case = flowyarn.testing.test_case_utils.PyFlinkStreamTableTestCase
             case.setUp = lambda test: type(test).setUpClass()
@@ -256,6 +263,12 @@ def about_java(text: str) -> bool:
     return re.search(r"NoJvmError|AttributeError: .*'(_j_|get_java)\w+'", text) is not None
 
 
+def error_in(text: str) -> str:
+    """The first line of the last error in a traceback."""
+    last = text.rpartition("Traceback (most recent call last):\n")[2]
+    return next(line for line in last.splitlines() if not line.startswith(" "))
+
+
 def tests_of(suite: Any) -> Iterator[Any]:
     if isinstance(suite, unittest.TestSuite):
         for part in suite:
@@ -276,14 +289,15 @@ def run(module_name: str, pattern: str) -> tuple[int, int, int]:
     print(f"{module_name}: {passed} passed, {len(failed)} failed, {skipped} skipped", flush=True)
     for test, text in trouble if pattern else failed:
         name = test.id().removeprefix(module_name + ".")
-        print(f"    {name}: {text if pattern else text.strip().splitlines()[-1][:150]}")
+        print(f"    {name}: {text if pattern else error_in(text)[:150]}")
     return passed, len(failed), skipped
 
 
 def main(arguments: Sequence[str]) -> int:
     root = Path(arguments[0]).resolve()
     sys.meta_path.insert(0, Finder(root))
-    os.environ.update(_python_worker_execution_mode="process")  # as PyFlink's test cases do
+    # PyFlink's test cases set the first, its workers have the second.
+    os.environ.update(_python_worker_execution_mode="process", _PYTHON_WORKER_MEMORY_LIMIT="-1")
     selected = [one.partition("::") for one in arguments[1:]] or [("", "", "")]
     counts = []
     for package in PACKAGES:

@@ -29,7 +29,7 @@ from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvir
 from flowyarn.errors import SqlError
 from flowyarn.formats import table as formats
 from flowyarn.formats.table import MessageFormat
-from flowyarn.records.data_types import RowField
+from flowyarn.records.data_types import DataTypes, RowField
 from flowyarn.table.connectors.base import Accepts, Connector, choice, milliseconds, number
 from flowyarn.table.table_descriptor import FormatDescriptor, TableDescriptor
 
@@ -86,6 +86,7 @@ class KafkaTable(Connector):
         *_BOUNDED,
     )
     required: Collection[str] = ("properties.bootstrap.servers",)
+    metadata_types = {"timestamp": DataTypes.TIMESTAMP_LTZ(3)}
     _changes = True  # the rows of the table may change: that depends on the format
 
     def check(self, table: TableDescriptor) -> None:

@@ -5,7 +5,7 @@ Packages add others by entry points of the group `flowyarn.connectors`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import Any, Final
 
@@ -13,6 +13,7 @@ from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.datastream.transformations import parallelism_behind
 from flowyarn.errors import SqlError
+from flowyarn.records.data_types import DataType
 from flowyarn.system.plugins import Plugins
 from flowyarn.system.text import nearest
 from flowyarn.table.connectors.base import SINK_PARALLELISM, Accepts, Connector
@@ -34,6 +35,7 @@ _CONNECTORS: Final = Plugins(
         "jdbc": "flowyarn.connectors.jdbc.table:JdbcTable",
         "kafka": "flowyarn.connectors.kafka.table:KafkaTable",
         "mysql-cdc": "flowyarn.connectors.cdc.mysql.table:MySqlCdc",
+        "old-csv": "flowyarn.connectors.files.old_csv_table:OldCsvTable",
         "opensearch": "flowyarn.connectors.elasticsearch.table:OpenSearchTable",
         "postgres-cdc": "flowyarn.connectors.cdc.postgres.table:PostgresCdc",
         "print": "flowyarn.connectors.simple:Print",
@@ -81,6 +83,11 @@ def gives_changes(table: TableDescriptor) -> bool:
 def gives_latest_rows(table: TableDescriptor) -> bool:
     """Whether a table only tells the latest row of each key."""
     return _connector(table.connector).gives_latest_rows
+
+
+def metadata_types(table: TableDescriptor) -> Mapping[str, DataType]:
+    """The types in which a table's connector reads metadata."""
+    return _connector(table.connector).metadata_types
 
 
 def gives_typed_values(table: TableDescriptor) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from enum import Enum
 from typing import Any, Final
 
@@ -10,6 +10,7 @@ from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.config.units import parse_duration
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import SqlError
+from flowyarn.records.data_types import DataType
 from flowyarn.system.text import nearest
 from flowyarn.table.operators.lookup import TableLookup
 from flowyarn.table.plan.expressions import Expression
@@ -66,12 +67,14 @@ class Connector:
         options: the keys that it knows; one that ends in `.` begins others.
         required: those without which it cannot be.
         gives_latest_rows: its stream tells the latest row of each key, not what was there before.
+        metadata_types: metadata is read in these types, and cast where another one is declared.
     """
 
     name: str
     options: Collection[str] = ()
     required: Collection[str] = ()
     gives_latest_rows = False
+    metadata_types: Mapping[str, DataType] = {}
 
     def check(self, table: TableDescriptor) -> None:
         """Say what is wrong with a table's options.

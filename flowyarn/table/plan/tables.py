@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import timedelta
 
 from flowyarn.config.units import parse_duration
@@ -17,7 +18,7 @@ from flowyarn.table.plan.scope import Scope
 from flowyarn.table.plan.source_time import Watermarks, at_source
 from flowyarn.table.plan.time_windows import interval_ms
 from flowyarn.table.plan.type_rules import TIMESTAMPS
-from flowyarn.table.sql.nodes import Call, Column, Literal, Name, Watermark
+from flowyarn.table.sql.nodes import Call, Cast, Column, Literal, Name, Watermark
 from flowyarn.table.sql.tokens import SqlText
 from flowyarn.table.table_descriptor import TableDescriptor
 
@@ -30,6 +31,7 @@ def table_relation(
     Raises:
         SqlError: a computed column or the watermark is not right.
     """
+    table, columns = _as_read(table)
     scan: Relation = TableScan(name, table, connectors.gives_changes(table))
     if connectors.gives_latest_rows(table):
         keys = tuple([scan.names.index(one) for one in table.schema.primary_key])
@@ -43,13 +45,26 @@ def table_relation(
         )
     return with_schema(
         scan,
-        schema.columns,
+        columns,
         schema.watermark,
         functions,
         text,
         each_row=table.options.get(EMIT_STRATEGY) == "on-event",
         idle_ms=None if idle_timeout is None else parse_duration(idle_timeout).to_millis(),
     )
+
+
+def _as_read(table: TableDescriptor) -> tuple[TableDescriptor, tuple[Column, ...]]:
+    """A table with metadata in its connector's types, and its declared columns over these."""
+    types, declared = connectors.metadata_types(table), list(table.schema.columns)
+    read = declared.copy()
+    for index, column in enumerate(table.schema.columns):
+        own = types.get(column.metadata or "")
+        if own is not None and column.data_type is not None and own.name != column.data_type.name:
+            read[index] = replace(column, data_type=own)
+            cast = Cast(Name((column.name,)), column.data_type, position=column.position)
+            declared[index] = replace(column, expression=cast)
+    return replace(table, schema=replace(table.schema, columns=tuple(read))), tuple(declared)
 
 
 def with_schema(

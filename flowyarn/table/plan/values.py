@@ -425,9 +425,7 @@ def filters(condition: Node) -> list[Node]:
     if len(parts) <= CHAIN_MAX:
         return parts
     runs = groupby(parts, lambda part: isinstance(without_not(part)[0], InQuery | Exists))
-    return [
-        part for alone, run in runs for part in (run if alone else [logical("AND", list(run))])
-    ]
+    return [part for alone, run in runs for part in (run if alone else [logical("AND", list(run))])]
 
 
 def parts_of(node: Any) -> list[Node]:

@@ -1,4 +1,4 @@
-"""Operands of AND or OR as a tree. Tools write thousands, and all that reads a tree is recursive."""
+"""Operands of AND or OR as a tree. Tools write thousands, and trees are read recursively."""
 
 from __future__ import annotations
 

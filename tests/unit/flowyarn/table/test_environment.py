@@ -281,10 +281,9 @@ def test_operators_of_the_table_api_call_the_users_functions():
             "'format.ignore-first-line' = 'false', 'format.field-delimiter' = ';', "
             "'format.property-version' = '1', 'update-mode' = 'append'",
             {
-                "connector": "filesystem",
+                "connector": "old-csv",
                 "path": "/data",
-                "format": "csv",
-                "csv.field-delimiter": ";",
+                "field-delimiter": ";",
             },
         ),
         (
@@ -298,6 +297,16 @@ def test_operators_of_the_table_api_call_the_users_functions():
                 "properties.bootstrap.servers": "broker:9092",
                 "scan.startup.mode": "earliest-offset",
                 "format": "json",
+                "json.timestamp-format.standard": "ISO-8601",
+            },
+        ),
+        (
+            "'connector.type' = 'kafka', 'connector.topic' = 't', 'format.type' = 'csv', "
+            "'connector.properties.0.key' = 'bootstrap.servers', "
+            "'connector.properties.0.value' = 'broker:9092'",
+            {
+                "properties.bootstrap.servers": "broker:9092",
+                "properties.auto.offset.reset": "latest",
             },
         ),
     ],
@@ -307,10 +316,10 @@ def test_tables_as_programs_described_them_until_flink_1_10(options, made):
     tables.execute_sql(f"CREATE TABLE t (a INT) WITH ({options})")
     (row,) = tables.execute_sql("SHOW CREATE TABLE t").collect()
     assert all(f"'{key}' = '{value}'" in row[0] for key, value in made.items())
-    with pytest.raises(SqlError, match="csv.ignore-first-line"):
+    with pytest.raises(SqlError, match="old-csv has no option 'null-literal'"):
         tables.execute_sql(
             "CREATE TABLE u (a INT) WITH ('connector.type' = 'filesystem', 'connector.path' = '/', "
-            "'format.type' = 'csv', 'format.ignore-first-line' = 'true')"
+            "'format.type' = 'csv', 'format.null-literal' = 'none')"
         )
 
 

@@ -76,7 +76,8 @@ def test_names_of_columns(tables: StreamTableEnvironment) -> None:
 def test_the_users_functions_come_first(tables: StreamTableEnvironment) -> None:
     tables.create_temporary_function("upperCase", udf(lambda s: f"{s}!", result_type="STRING"))
     tables.create_temporary_function("addUp", udf(lambda a, b: a + b, result_type="INT"))
-    (row,) = one_row(tables).select("upperCase(s), a.addUp(2), addUp(a, 1).sqrt.floor").execute().collect()
+    table = one_row(tables).select("upperCase(s), a.addUp(2), addUp(a, 1).sqrt.floor")
+    (row,) = table.execute().collect()
     assert tuple(row) == ("Ab!", 9, 2)
 
 

@@ -1,0 +1,152 @@
+"""The table that descriptors mean together."""
+
+from __future__ import annotations
+
+import datetime
+from typing import TYPE_CHECKING, Final, Self
+
+from flowyarn.errors import ProgramError, check_argument
+from flowyarn.records.data_types import DataType, DataTypes
+from flowyarn.table import schema
+from flowyarn.table.connectors.old_options import renewed
+from flowyarn.table.descriptors.columns import DescribedColumn, Schema
+from flowyarn.table.descriptors.options import ConnectorDescriptor, FormatDescriptor, OldCsv
+from flowyarn.table.expression import Expression, TimePointUnit
+from flowyarn.table.expressions import call, col, lit, source_watermark
+from flowyarn.table.plan.type_rules import INTEGERS
+from flowyarn.table.table_descriptor import TableDescriptor
+
+if TYPE_CHECKING:
+    from flowyarn.table.table_environment import TableEnvironment
+
+_TIME: Final = DataTypes.TIMESTAMP(3)
+_TIMESTAMPS: Final = "rowtime.timestamps.type"
+_WATERMARKS: Final = "rowtime.watermarks.type"
+
+
+class ConnectTableDescriptor:
+    """Collects what there is to say about a table; made by `TableEnvironment.connect`."""
+
+    def __init__(self, environment: TableEnvironment, connector: ConnectorDescriptor) -> None:
+        check_argument(connector, ConnectorDescriptor, hint='FileSystem().path("...")')
+        self._environment = environment
+        self._connector = connector
+        self._format: FormatDescriptor | None = None
+        self._schema = Schema()
+
+    def with_format(self, format_descriptor: FormatDescriptor) -> Self:
+        """What its files or messages look like."""
+        check_argument(format_descriptor, FormatDescriptor, hint="OldCsv(), Csv() or Json()")
+        self._format = format_descriptor
+        return self
+
+    def with_schema(self, schema: Schema) -> Self:
+        """Its columns."""
+        check_argument(schema, Schema, hint="the Schema of the module descriptors")
+        self._schema = schema
+        return self
+
+    def in_append_mode(self) -> Self:
+        """Without effect: a connector knows which changes it can write."""
+        return self
+
+    in_retract_mode = in_upsert_mode = in_append_mode
+
+    def create_temporary_table(self, path: str) -> Self:
+        """Give the table a name.
+
+        Where its columns are not those of the data (they have other names, or are computed), it is
+        a view, which can only be read.
+
+        Raises:
+            ProgramError: it has no columns, or an option or a column is wrong.
+        """
+        if not self._schema.columns:
+            raise ProgramError(f"the table {path!r} has no columns", hint="call with_schema(...)")
+        columns, shown = self._columns()
+        of_format = {} if self._format is None else self._format.to_properties()
+        options = renewed({**self._connector.to_properties(), **of_format})
+        table = TableDescriptor(options.pop("connector"), columns, options)
+        names = [column.name for column in self._schema.columns]
+        if [column.name for column in columns.columns] == shown == names:
+            self._environment.create_temporary_table(path, table)
+        else:
+            chosen = [col(own).alias(name) for own, name in zip(shown, names, strict=True)]
+            view = self._environment.from_descriptor(table).select(*chosen)
+            self._environment.create_temporary_view(path, view)
+        return self
+
+    #: Its names until PyFlink 1.10.
+    register_table_source = register_table_sink = create_temporary_table
+    register_table_source_and_sink = create_temporary_table
+
+    def _stored(self) -> dict[str, DataType]:
+        """The fields of the data, in order."""
+        described = [] if self._format is None else self._format.fields
+        by_position = isinstance(self._format, OldCsv)
+        stored = {} if by_position else {field.name: field.data_type for field in described}
+        for column in self._schema.columns:
+            if (origin := _origin(column)) is None:
+                continue
+            if _TIMESTAMPS in column.options:  # the field may be of another type than the time
+                stored.setdefault(origin, column.data_type)
+            else:
+                stored[origin] = column.data_type
+        if by_position and described and [one.data_type for one in described] != [*stored.values()]:
+            raise ProgramError(
+                "the fields of OldCsv are not of the types of the table's columns",
+                detail=f"they are {', '.join(map(str, described))}",
+                hint="leave them out: they are the columns of the schema",
+            )
+        return stored
+
+    def _columns(self) -> tuple[schema.Schema, list[str]]:
+        """The columns as CREATE TABLE would have them, and which stands for each described one."""
+        stored, shown = self._stored(), []
+        builder = schema.Schema.new_builder().from_fields([*stored], [*stored.values()])
+        for column in self._schema.columns:
+            origin = _origin(column)
+            # A computed column gets a name that no field has.
+            name = origin or (f"${column.name}" if column.name in stored else column.name)
+            if "proctime" in column.options:
+                builder.column_by_expression(name, "PROCTIME()")
+            elif origin is None:
+                builder.column_by_metadata(name, _TIME, "timestamp", is_virtual=True)
+            elif _TIMESTAMPS in column.options and stored[origin].name != _TIME.name:
+                name = f"${column.name}"
+                builder.column_by_expression(name, _time_of(origin, stored[origin]))
+            if _TIMESTAMPS in column.options or _WATERMARKS in column.options:
+                builder.watermark(name, _watermark(column, col(name)))
+            shown.append(name)
+        return builder.build(), shown
+
+
+def _origin(column: DescribedColumn) -> str | None:
+    """The field of the data that a column is made of; None if it is made of none."""
+    options = column.options
+    if "proctime" in options or options.get(_TIMESTAMPS) == "from-source":
+        return None
+    return options.get("rowtime.timestamps.from") or options.get("from", column.name)
+
+
+def _time_of(field: str, data_type: DataType) -> Expression:
+    """The time in a field. Milliseconds are a time of UTC, whatever the session's zone is."""
+    if data_type.name not in INTEGERS:
+        return col(field).cast(_TIME)
+    epoch = lit(datetime.datetime(1970, 1, 1), _TIME)
+    return call("TIMESTAMPADD", TimePointUnit.MILLISECOND, col(field), epoch)
+
+
+def _watermark(column: DescribedColumn, time: Expression) -> Expression:
+    options = column.options
+    if _TIMESTAMPS not in options or _WATERMARKS not in options:
+        raise ProgramError(
+            f"the event time {column.name!r} needs both timestamps and watermarks",
+            hint='Rowtime().timestamps_from_field("ts").watermarks_periodic_bounded(5000)',
+        )
+    if options[_WATERMARKS] == "from-source":
+        return source_watermark()
+    # With ascending times another row may have the same one, so the watermark stays behind it.
+    delay_ms = int(options.get("rowtime.watermarks.delay", 1))
+    behind: Expression = time - datetime.timedelta(milliseconds=delay_ms)
+    return behind

@@ -12,6 +12,8 @@ import importlib
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
+from flowyarn.missing import no_attribute
+
 #: PyFlink's type variables. Editors insert them when a method is overridden.
 ACC = TypeVar("ACC")
 IN = TypeVar("IN")
@@ -50,6 +52,6 @@ def all_names(module_name: str) -> Callable[[str], Any]:
                 module = importlib.import_module(public)
                 if name in module.__all__:
                     return getattr(module, name)
-        raise AttributeError(f"module {module_name!r} has no attribute {name!r}")
+        no_attribute(module_name, name)
 
     return get

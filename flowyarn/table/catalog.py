@@ -8,10 +8,12 @@ from __future__ import annotations
 import datetime
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.errors import SqlError
+from flowyarn.missing import no_attribute
 from flowyarn.system.text import nearest
 from flowyarn.table.catalog_store import CatalogStore
 from flowyarn.table.outside_tables import ChangeableTables, OutsideTables, open_catalog
@@ -410,3 +412,7 @@ class HiveCatalog(Catalog):
         if hive_conf_dir is not None:
             options["hive-conf-dir"] = hive_conf_dir
         self._catalogs.create(catalog_name, options)
+
+
+if not TYPE_CHECKING:
+    __getattr__ = partial(no_attribute, __name__)

@@ -185,5 +185,3 @@ def test_what_is_wrong_is_said(tmp_path: Path) -> None:
     for options in ({"field_delim": "::"}, {"line_delim": ";"}, {"ignore_comments": "//"}):
         with pytest.raises(SqlError, match="SPLIT_INDEX"):
             rows(tables.from_table_source(CsvTableSource(tmp_path, ["n"], [INT], **options)))
-    with pytest.raises(ImportError, match="'connector' = 'elasticsearch-7'"):
-        from flowyarn.table.descriptors import Elasticsearch  # noqa: F401

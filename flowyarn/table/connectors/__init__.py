@@ -43,7 +43,7 @@ _CONNECTORS: Final = Plugins(
     },
 )
 #: Connectors in `plugins/` -> the package that has to be installed for each.
-_ELSEWHERE: Final = {"clickhouse": "flowyarn-clickhouse"}
+_ELSEWHERE: Final = {"clickhouse": "flowyarn-clickhouse", "mongodb": "flowyarn-mongodb"}
 
 
 @cache

@@ -13,7 +13,7 @@ from flowyarn.system.error_text import program_traceback
         ("from flowyarn.datastream.connectors.pulsar import PulsarSource", "connector to Pulsar"),
         ("from flowyarn.datastream.connectors.cassandra import CassandraSink", "to Cassandra yet"),
         ("import flowyarn.datastream.connectors.kinesis", "no connector to Kinesis"),
-        ("from flowyarn.datastream.connectors import MongoSource", "no connector to MongoDB"),
+        ("from flowyarn.datastream.connectors import MongoSource", "package flowyarn-mongodb"),
         ("from flowyarn.datastream.connectors import FileSink, RMQSource", "connector to RabbitMQ"),
         ("from flowyarn.table.module import Module", "table.module is not there"),
     ],
@@ -23,6 +23,24 @@ def test_what_pyflink_has_and_flowyarn_not_is_explained(line: str, message: str)
         exec(compile(line, "job.py", "exec"), {})
     shown = program_traceback(raised.value).splitlines()
     assert [one for one in shown if "File" in one][-1] == '  File "job.py", line 1, in <module>'
+
+
+@pytest.mark.parametrize(
+    ("module", "name", "advice"),
+    [
+        ("datastream.window", "mod_inverse", "Python has pow"),
+        ("datastream.data_stream", "_get_one_input_stream_operator", "call map"),
+        ("table", "col", "from table.expressions"),
+        ("table.catalog", "CatalogPartitionSpec", "in SQL"),
+        ("table.descriptors", "Elasticsearch", "'connector' = 'elasticsearch-7'"),
+        ("table.types", "MapType", "DataTypes makes"),
+        ("table.types", "_to_java_data_type", "the DataType itself"),
+        ("table.types", "no_such", "cannot import name"),
+    ],
+)
+def test_names_that_are_not_there_say_what_to_write(module: str, name: str, advice: str) -> None:
+    with pytest.raises(ImportError, match=advice):
+        exec(f"from flowyarn.{module} import {name}", {})
 
 
 def test_other_names_are_pythons_to_explain() -> None:

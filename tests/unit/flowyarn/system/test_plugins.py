@@ -108,12 +108,13 @@ def test_an_unknown_connector_or_format_is_told_which_there_are(tables: TableEnv
             tables.execute_sql(f"CREATE TABLE box (a STRING) WITH ('connector'={options})")
         return caught.value
 
-    unknown = error("'mongodb'")
-    assert unknown.message.startswith("there is no table connector 'mongodb'")
-    assert "kafka, letters, mysql-cdc, opensearch" in str(unknown.detail)
+    unknown = error("'cassandra'")
+    assert unknown.message.startswith("there is no table connector 'cassandra'")
+    assert "kafka, letters, mysql-cdc, old-csv" in str(unknown.detail)
     assert "writing-a-connector.md" in str(unknown.hint)
     assert "kafka" in str(error("'kafak'").hint)
     assert "pip install flowyarn-clickhouse" in str(error("'clickhouse'").hint)
+    assert "pip install flowyarn-mongodb" in str(error("'mongodb'").hint)
     other = error("'letters', 'path'='x', 'format'='parquet'")
     assert "raw, shouted" in str(other.detail) and "orc" not in str(other.detail)
 

@@ -194,6 +194,8 @@ class CsvReader(FileSplitReader):
             self._parser = CsvParser(self._schema, self.split.path)
         position = self._blocks.consumed
         data, finished = self._blocks.next()
+        if self._schema.further_line_end is not None:
+            data = data.replace(self._schema.further_line_end.encode(), b"\n")
         if self._at_start and data:
             self._at_start = False
             header = self._header_bytes(data)

@@ -56,6 +56,8 @@ class CsvSchema:
     skip_first_data_row: bool = False
     #: Whether lines that are read may have columns behind these. Not with `escape_char`.
     allow_further_columns: bool = False
+    #: A character of ASCII that ends a record that is read, as a newline does. Not with quotes.
+    further_line_end: str | None = None
 
     @staticmethod
     def builder() -> CsvSchemaBuilder:

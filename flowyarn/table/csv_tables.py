@@ -43,7 +43,7 @@ class CsvTableSource(TableSource):
         field_names: of the columns.
         field_types: of the columns.
         field_delim: one character; None: a comma.
-        line_delim: a newline, with or without a carriage return before it.
+        line_delim: one character that ends a line, as a newline always does.
         quote_character: None: nothing is quoted.
         ignore_first_line: each file begins with a header.
         ignore_comments: "#": lines that begin so are left out.

@@ -71,6 +71,7 @@ def test_words_are_counted_into_one_file_a_subtask(tmp_path: Path, parallelism: 
                              "empty_column_as_null": True}, [(2, None)]),
         ("1,'a,''b\n,c,d'\n2,c,'d\ne,f'\n", {"quote_character": "'"},
          [(1, "a,'b\n,c,d"), (2, "c")]),
+        ("n,s 1,a,x 2,b\n", {"line_delim": " ", "ignore_first_line": True}, [(1, "a"), (2, "b")]),
         ("1,a,b\nx,c\n3\n4,d\n", {"lenient": True}, [(1, "a"), (4, "d")]),
     ],
 )  # fmt: skip
@@ -182,6 +183,7 @@ def test_what_is_wrong_is_said(tmp_path: Path) -> None:
     half = Schema().field("n", STRING).rowtime(Rowtime().timestamps_from_field("n"))
     with pytest.raises(ProgramError, match="needs both timestamps and watermarks"):
         files.with_schema(half).create_temporary_table("t")
-    for options in ({"field_delim": "::"}, {"line_delim": ";"}, {"ignore_comments": "//"}):
+    quoted = {"line_delim": ";", "quote_character": "'"}
+    for options in ({"field_delim": "::"}, {"line_delim": "ä"}, {"ignore_comments": "//"}, quoted):
         with pytest.raises(SqlError, match="SPLIT_INDEX"):
             rows(tables.from_table_source(CsvTableSource(tmp_path, ["n"], [INT], **options)))

@@ -499,7 +499,10 @@ def test_collect_counts_values(tables: TableEnvironment) -> None:
     assert list(last) == [{1: 2, 3: 1}, "{1=2, 3=1}"]
 
 
-def test_a_lateral_join_has_a_condition(tables: TableEnvironment) -> None:
+@pytest.mark.parametrize("parallelism", [1, 3])
+def test_a_lateral_join_has_a_condition(parallelism: int) -> None:
+    env = StreamExecutionEnvironment.create_local_environment(parallelism)
+    tables = StreamTableEnvironment.create(env)
     upto = udtf(lambda n: range(n), result_types=[BIGINT])
     odd = udf(lambda n: n % 2 == 1, result_type="BOOLEAN")
     table = tables.from_elements([(0,), (2,), (4,)], ["n"])

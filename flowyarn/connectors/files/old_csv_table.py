@@ -19,8 +19,7 @@ from flowyarn.formats.table import is_true
 from flowyarn.table.connectors.base import Connector, choice
 from flowyarn.table.table_descriptor import TableDescriptor
 
-#: Option -> the only values with which files can be read.
-_READABLE: Final = {"line-delimiter": ("\n", "\r\n"), "comment-prefix": ("#",)}
+_BY_HAND: Final = "read whole lines by the format raw, and cut them by SPLIT_INDEX"
 
 
 class OldCsvTable(Connector):
@@ -68,30 +67,39 @@ def _sign(table: TableDescriptor, key: str, default: str) -> str:
     return text.replace("\\t", "\t").replace("\\r", "\r").replace("\\n", "\n")
 
 
+def _character(table: TableDescriptor, key: str, default: str) -> str:
+    """An option that is one character: Arrow reads files by no others."""
+    given = _sign(table, key, default)
+    if len(given.encode()) != 1:
+        raise SqlError(f"files with the {key} {given!r} cannot be read", hint=_BY_HAND)
+    return given
+
+
+def _line_end(table: TableDescriptor) -> str | None:
+    """What ends a line besides a newline."""
+    if _sign(table, "line-delimiter", "\n") in ("\n", "\r\n"):
+        return None
+    if "quote-character" in table.options:
+        raise SqlError("files with quotes are read by newlines only", hint=_BY_HAND)
+    return _character(table, "line-delimiter", "\n")
+
+
 def _lines(table: TableDescriptor) -> CsvSchema:
     """What the lines of a table's files look like.
 
     Raises:
         SqlError: they cannot be read with such signs.
     """
-    hint = "read whole lines by the format raw, and cut them by SPLIT_INDEX"
-    for key, readable in _READABLE.items():
-        if (given := _sign(table, key, readable[0])) not in readable:
-            raise SqlError(f"files with the {key} {given!r} cannot be read", hint=hint)
+    if (prefix := table.options.get("comment-prefix", "#")) != "#":
+        raise SqlError(f"comments begin with '#', not with {prefix!r}", hint=_BY_HAND)
     builder = CsvSchema.builder().disable_quote_char()
-    for key, setter in (
-        ("field-delimiter", builder.set_column_separator),
-        ("quote-character", builder.set_quote_char),
-    ):
-        if key in table.options:
-            given = _sign(table, key, "")
-            if len(given.encode()) != 1:
-                raise SqlError(f"the {key} is one character of ASCII, not {given!r}", hint=hint)
-            setter(given)
+    builder.set_column_separator(_character(table, "field-delimiter", ","))
+    if "quote-character" in table.options:
+        builder.set_quote_char(_character(table, "quote-character", '"'))
     for field in table.schema.physical_fields:
         builder.add_column(field.name, field.data_type)
     builder.set_allow_comments("comment-prefix" in table.options)
     builder.set_skip_first_data_row(is_true(table.options, "ignore-first-line"))
     if is_true(table.options, "empty-column-as-null"):
         builder.set_null_value("")
-    return replace(builder.build(), allow_further_columns=True)
+    return replace(builder.build(), allow_further_columns=True, further_line_end=_line_end(table))

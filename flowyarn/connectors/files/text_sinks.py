@@ -158,7 +158,8 @@ class _OneFileSink(Sink, ABC):
 def _exists(target: str) -> OutputTargetError:
     return OutputTargetError(
         f"{target} exists already and is not overwritten",
-        hint="remove it, name another file, or pass overwrite=True",
+        hint="remove it, name another file, or pass overwrite=True "
+        "(a table has 'write-mode' = 'OVERWRITE')",
     )
 
 

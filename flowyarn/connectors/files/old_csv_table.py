@@ -1,0 +1,105 @@
+"""The connector `old-csv`: files as `CsvTableSource`, `CsvTableSink` and `OldCsv` had them.
+
+It differs from `filesystem` with the format `csv`: nothing is quoted unless a character is given,
+a line may have more columns than are declared, and one subtask writes the file `path` itself.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from flowyarn.common.watermark_strategy import WatermarkStrategy
+from flowyarn.connectors.files.source import FileSource
+from flowyarn.connectors.files.text_sinks import CsvFileSink
+from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
+from flowyarn.errors import SqlError
+from flowyarn.formats.csv import CsvReaderFormat, CsvSchema
+from flowyarn.formats.table import is_true
+from flowyarn.table.connectors.base import Connector, choice
+from flowyarn.table.table_descriptor import TableDescriptor
+
+_BY_HAND: Final = "read whole lines by the format raw, and cut them by SPLIT_INDEX"
+
+
+class OldCsvTable(Connector):
+    """See the module's text."""
+
+    name = "old-csv"
+    options = (
+        "path",
+        "field-delimiter",
+        "line-delimiter",
+        "quote-character",
+        "comment-prefix",
+        "ignore-first-line",
+        "ignore-parse-errors",
+        "empty-column-as-null",
+        "write-mode",
+    )
+    required = ("path",)
+
+    def read(
+        self,
+        env: StreamExecutionEnvironment,
+        table: TableDescriptor,
+        name: str,
+        watermarks: WatermarkStrategy | None,
+    ) -> DataStream:
+        form = CsvReaderFormat(_lines(table), is_true(table.options, "ignore-parse-errors"))
+        source = FileSource.for_record_stream_format(form, table.options["path"])
+        return env.from_source(source.build(), watermarks, name)
+
+    def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
+        if "quote-character" in table.options:
+            raise SqlError(
+                f"the table {name!r} has a quote character, and {self.name} writes no quotes",
+                hint="'connector' = 'filesystem' with 'format' = 'csv' does",
+            )
+        mode = choice(table, "write-mode", ("NO_OVERWRITE", "OVERWRITE"))
+        lines, fields = _sign(table, "line-delimiter", "\n"), _sign(table, "field-delimiter", ",")
+        return rows.sink_to(CsvFileSink(table.options["path"], mode == "OVERWRITE", lines, fields))
+
+
+def _sign(table: TableDescriptor, key: str, default: str) -> str:
+    """An option of characters, in which SQL has to write tabs and newlines with backslashes."""
+    text = table.options.get(key, default)
+    return text.replace("\\t", "\t").replace("\\r", "\r").replace("\\n", "\n")
+
+
+def _character(table: TableDescriptor, key: str, default: str) -> str:
+    """An option that is one character: Arrow reads files by no others."""
+    given = _sign(table, key, default)
+    if len(given.encode()) != 1:
+        raise SqlError(f"files with the {key} {given!r} cannot be read", hint=_BY_HAND)
+    return given
+
+
+def _line_end(table: TableDescriptor) -> str | None:
+    """What ends a line besides a newline."""
+    if _sign(table, "line-delimiter", "\n") in ("\n", "\r\n"):
+        return None
+    if "quote-character" in table.options:
+        raise SqlError("files with quotes are read by newlines only", hint=_BY_HAND)
+    return _character(table, "line-delimiter", "\n")
+
+
+def _lines(table: TableDescriptor) -> CsvSchema:
+    """What the lines of a table's files look like.
+
+    Raises:
+        SqlError: they cannot be read with such signs.
+    """
+    if (prefix := table.options.get("comment-prefix", "#")) != "#":
+        raise SqlError(f"comments begin with '#', not with {prefix!r}", hint=_BY_HAND)
+    builder = CsvSchema.builder().disable_quote_char()
+    builder.set_column_separator(_character(table, "field-delimiter", ","))
+    if "quote-character" in table.options:
+        builder.set_quote_char(_character(table, "quote-character", '"'))
+    for field in table.schema.physical_fields:
+        builder.add_column(field.name, field.data_type)
+    builder.set_allow_comments("comment-prefix" in table.options)
+    builder.set_skip_first_data_row(is_true(table.options, "ignore-first-line"))
+    if is_true(table.options, "empty-column-as-null"):
+        builder.set_null_value("")
+    return replace(builder.build(), allow_further_columns=True, further_line_end=_line_end(table))

@@ -1,12 +1,18 @@
 """What a type checker tells a user about a program, before it runs."""
 
+import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "flowyarn"
+PYRIGHT = "pyright@1.1.414"
 
 PROGRAM = """\
 from flowyarn.common import Types, WatermarkStrategy
@@ -30,9 +36,15 @@ env.from_collection([(1, "a")], Types.ROW([Types.INT(), Types.STRING()])).map(la
 pairs.key_by(lambda pair: pair[0]).reduce(lambda a, b: (a[0], a[1] + b[1])).print()
 env.execute("typed")
 """
+#: The number of each wrong line -> mypy's word for the mistake.
+MISTAKES = {
+    number: line.split("  # ")[1]
+    for number, line in enumerate(PROGRAM.splitlines(), 1)
+    if "  # " in line
+}
 
 
-def test_a_type_checker_finds_mistakes_and_nothing_else(tmp_path: Path) -> None:
+def test_mypy_finds_mistakes_and_nothing_else(tmp_path: Path) -> None:
     program = tmp_path / "program.py"
     program.write_text(PROGRAM)
     checked = subprocess.run(
@@ -43,6 +55,24 @@ def test_a_type_checker_finds_mistakes_and_nothing_else(tmp_path: Path) -> None:
         text=True,
     )
     found = re.findall(r"program\.py:(\d+): error: .*\[([a-z-]+)\]", checked.stdout)
-    lines = enumerate(PROGRAM.splitlines(), 1)
-    expected = [(str(number), line.split("  # ")[1]) for number, line in lines if "  # " in line]
+    expected = [(str(number), word) for number, word in MISTAKES.items()]
     assert found == expected, checked.stdout + checked.stderr
+
+
+@pytest.mark.skipif(shutil.which("npm") is None, reason="pyright is installed by npm")
+def test_pyright_finds_the_same_mistakes(tmp_path: Path) -> None:
+    """Editors ask pyright, too."""
+    pyright = CACHE / PYRIGHT / "node_modules" / ".bin" / "pyright"
+    if not pyright.exists():
+        subprocess.run(["npm", "install", "--prefix", CACHE / PYRIGHT, PYRIGHT], check=True)
+    (tmp_path / "program.py").write_text(PROGRAM)
+    (tmp_path / "pyrightconfig.json").write_text(json.dumps({"extraPaths": [str(ROOT)]}))
+    checked = subprocess.run(
+        [pyright, "--outputjson", "--pythonpath", sys.executable],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+    )
+    told = json.loads(checked.stdout)["generalDiagnostics"]
+    lines = {one["range"]["start"]["line"] + 1 for one in told if one["severity"] == "error"}
+    assert lines == set(MISTAKES), checked.stdout

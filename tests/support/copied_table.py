@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import random
 import signal
 import time
@@ -10,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import psutil
 from changing_table import COLUMNS, ChangingTable
 from processes import await_condition
 from standalone import StandaloneCluster
@@ -145,9 +147,13 @@ def as_line(row: Row) -> str:
 
 def kill_a_slot(cluster: StandaloneCluster, rng: random.Random) -> None:
     manager = cluster.task_manager.pid
-    slots = [one for one in cluster.family() if one.ppid() != manager]
-    if slots:
-        rng.choice(slots).send_signal(signal.SIGKILL)
+    while True:
+        # After a kill the job's other slots are replaced, so one may end while it is looked at.
+        with contextlib.suppress(psutil.NoSuchProcess):
+            slots = [one for one in cluster.family() if one.ppid() != manager]
+            if slots:
+                rng.choice(slots).send_signal(signal.SIGKILL)
+            return
 
 
 def copy_while_slots_die(

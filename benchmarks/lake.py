@@ -3,14 +3,14 @@
     scripts/bench lake [--millions 10] [--rounds 7] [--snapshots 1000]
 
 Each job reads the same files on one thread in this process, in turns, to a sink that forgets them;
-the first round, in which packages are imported, does not count. A commit adds one file; its cost is
-the middle one of the last few. The catalog of the Iceberg tables is an SQLite file.
+the first round, in which packages are imported, does not count. A commit adds one file, and a table
+gets all its snapshots that way. The catalog of the Iceberg tables is an SQLite file.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
+import itertools
 import statistics
 import tempfile
 import time
@@ -31,7 +31,7 @@ from flowyarn.common.typeinfo import Types
 from flowyarn.connectors.base import Committer
 from flowyarn.connectors.delta.sink import DeltaCommitter
 from flowyarn.connectors.discard import DiscardingSink
-from flowyarn.connectors.iceberg.sink import IcebergCommitter
+from flowyarn.connectors.iceberg.committer import IcebergCommitter
 from flowyarn.connectors.lake.files import DataFile
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.connectors.delta import DeltaSource
@@ -42,10 +42,16 @@ from flowyarn.datastream.formats.parquet import ParquetColumnarRowInputFormat
 READING: Final = Types.ROW_NAMED(
     ["id", "ts", "temp"], [Types.STRING(), Types.LONG(), Types.DOUBLE()]
 )
-#: So many commits are measured at once.
-COMMITS: Final = 9
-#: So many snapshots an Iceberg table gets by commits; lists of files are merged at a hundred.
-AGED: Final = 90
+ONE_COLUMN: Final = pa.schema([("id", pa.int64())])
+#: So many commits are measured: both formats sum up their lists of files once in a hundred.
+COMMITS: Final = 100
+#: Properties of Iceberg tables: what CREATE TABLE gives them, and a short history.
+SMALL: Final = {"write.metadata.delete-after-commit.enabled": "true"}
+EXPIRING: Final = {
+    "history.expire.max-snapshot-age-ms": "0",
+    "history.expire.min-snapshots-to-keep": "10",
+}
+NUMBERS: Final = itertools.count()
 
 
 def cpu_s(work: Callable[[], Any]) -> float:
@@ -54,7 +60,9 @@ def cpu_s(work: Callable[[], Any]) -> float:
     return time.process_time() - begin
 
 
-def iceberg_table(folder: Path, name: str, schema: pa.Schema) -> TableLoader:
+def iceberg_table(
+    folder: Path, name: str, schema: pa.Schema, properties: dict[str, str]
+) -> TableLoader:
     options = {
         "catalog-type": "jdbc",
         "uri": f"jdbc:sqlite:{folder}/{name}.db",
@@ -62,7 +70,7 @@ def iceberg_table(folder: Path, name: str, schema: pa.Schema) -> TableLoader:
     }
     catalog = CatalogLoader("lake", options)
     catalog.load().create_namespace("bench")
-    catalog.load().create_table(f"bench.{name}", schema)
+    catalog.load().create_table(f"bench.{name}", schema, properties=properties)
     return TableLoader.from_catalog(catalog, f"bench.{name}")
 
 
@@ -84,7 +92,7 @@ def plain_files(folder: Path) -> Any:
 
 def compare_reading(folder: Path, millions: float, rounds: int) -> None:
     rows = pa.parquet.read_table(data.readings(millions)[1])
-    loader = iceberg_table(folder, "readings", rows.schema)
+    loader = iceberg_table(folder, "readings", rows.schema, {})
     loader.load().append(rows)
     delta = folder / "delta"
     write_deltalake(delta, rows)
@@ -103,42 +111,45 @@ def compare_reading(folder: Path, millions: float, rounds: int) -> None:
 # ---------------------------------------------------------------------------------------- commits
 
 
-def compare_commits(
-    name: str,
-    committer: Committer,
-    path: str,
-    snapshots: int,
-    age: Callable[[int], None] | None = None,
-) -> None:
-    """Commit a file again and again, each time under a new name.
+def commit_ms(committer: Committer, kind: str, folder: Path, number: int) -> float:
+    """What the commit of one more file costs. The file is not there: no commit opens it."""
+    file = DataFile("sink", number, f"{folder}/{number}.parquet", 1_000, (), STATISTICS[kind])
+    return cpu_s(partial(committer.commit, [file])) * 1_000
+
+
+def compare_commits(name: str, new: Callable[[], Committer], folder: Path, snapshots: int) -> None:
+    """The last commits to an old table, in turns with commits to tables of about 10 snapshots.
 
     Args:
-        age: gives the table so many snapshots, once it has `AGED`.
+        name: begins with the format.
+        new: makes a table, and gives its committer.
     """
-    times, commits = [], (AGED if age else snapshots) + COMMITS
-    for number in range(1, commits + 1):
-        if age and number == AGED + 1:
-            age(snapshots)
-        place = f"{path}/{number}.parquet"
-        file = DataFile("sink", number, place, 1_000, statistics=STATISTICS[name])
-        times.append(cpu_s(partial(committer.commit, [file])) * 1_000)
-    few, many = times[10 : 10 + COMMITS], times[-COMMITS:]
-    print(f"{name:8} a commit at 10 snapshots {spread(few, 1)} CPU ms")
-    print(f"{name:8} a commit at {snapshots} snapshots {spread(many, 1)} CPU ms")
-    print(f"{name:8} ratio {statistics.median(many) / statistics.median(few):.2f}")
+    kind, old = name.split(",")[0], new()
+    for number in range(1, snapshots + 1):
+        commit_ms(old, kind, folder, number)
+    few: list[float] = []
+    many: list[float] = []
+    while len(many) < COMMITS:
+        young = new()
+        for number in range(1, 16):
+            young_ms = commit_ms(young, kind, folder, number)
+            if number > 5:
+                few.append(young_ms)
+                many.append(commit_ms(old, kind, folder, snapshots + len(few)))
+    print(name)
+    for at, times in ((10, few), (snapshots, many)):
+        print(f"  at {at:5} {spread(times, 1)} CPU ms, mean {statistics.mean(times):.1f}")
+    ratios = [middle(many) / middle(few) for middle in (statistics.median, statistics.mean)]
+    print("  ratio of medians {:.2f}, of means {:.2f}".format(*ratios))
 
 
-def add_snapshots(loader: TableLoader, count: int) -> None:
-    """Write older snapshots into what the table says of itself: commits would take minutes."""
-    place = Path(loader.load().metadata_location.removeprefix("file://"))
-    metadata = json.loads(place.read_text())
-    snapshots = metadata["snapshots"]
-    oldest = snapshots[0]
-    more = [{**oldest, "snapshot-id": number + 1} for number in range(count - len(snapshots))]
-    metadata["snapshots"] = [*more, *snapshots]
-    log = {"timestamp-ms": oldest["timestamp-ms"]}
-    metadata["snapshot-log"][:0] = [{**log, "snapshot-id": one["snapshot-id"]} for one in more]
-    place.write_text(json.dumps(metadata))
+def new_iceberg(folder: Path, properties: dict[str, str]) -> Committer:
+    return IcebergCommitter(iceberg_table(folder, f"t{next(NUMBERS)}", ONE_COLUMN, properties))
+
+
+def new_delta(folder: Path) -> Committer:
+    path = str(folder / f"t{next(NUMBERS)}")
+    return DeltaCommitter(path, DeltaTable.create(path, ONE_COLUMN))
 
 
 #: Of a file with one row, as sinks tell them.
@@ -155,19 +166,17 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--snapshots", type=int, default=1_000)
     options = parser.parse_args()
-    schema = pa.schema([("id", pa.int64())])
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         if options.rounds:
             compare_reading(folder, options.millions, options.rounds)
         if options.snapshots:
-            loader = iceberg_table(folder, "growing", schema)
-            age = partial(add_snapshots, loader)
-            committer = IcebergCommitter(loader)
-            compare_commits("Iceberg", committer, str(folder), options.snapshots, age)
-            path = str(folder / "growing-delta")
-            table = DeltaTable.create(path, schema)
-            compare_commits("Delta", DeltaCommitter(path, table), path, options.snapshots)
+            for name, new in (
+                ("Iceberg, all snapshots stay", partial(new_iceberg, folder, SMALL)),
+                ("Iceberg, the last 10 stay", partial(new_iceberg, folder, SMALL | EXPIRING)),
+                ("Delta", partial(new_delta, folder)),
+            ):
+                compare_commits(name, new, folder, options.snapshots)
 
 
 if __name__ == "__main__":

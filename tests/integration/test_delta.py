@@ -364,3 +364,19 @@ def test_forgotten_checkpoints_double_nothing(tmp_path: Path) -> None:
     assert DeltaTable(path).transaction_version("sink") is None
     assert not committer.commit([DataFile("sink", 1, known, 1)])
     assert len(DeltaTable(path).file_uris()) == 1
+
+
+def test_the_log_is_summed_up_and_cleaned(tmp_path: Path) -> None:
+    """All versions that may go are gone, and then a commit comes again."""
+    path = str(tmp_path)
+    short = {"delta.checkpointInterval": "3", "delta.logRetentionDuration": "interval 0 seconds"}
+    write_deltalake(path, pa.table({"id": [0]}), configuration=short)
+    quiet, busy = [DeltaCommitter(path, DeltaTable(path)) for _ in range(2)]
+    files = [DataFile("quiet", number, f"{path}/quiet{number}.parquet", 1) for number in (1, 2)]
+    assert not quiet.commit(files[:1])
+    for number in range(1, 9):
+        assert not busy.commit([DataFile("busy", number, f"{path}/{number}.parquet", 1)])
+    assert not (tmp_path / "_delta_log" / f"{3:020}.json").exists()
+    assert not DeltaCommitter(path, DeltaTable(path)).commit(files[:1])
+    assert not quiet.commit(files)  # the version that it saw last is gone, too
+    assert len(DeltaTable(path).file_uris()) == 1 + 8 + 2

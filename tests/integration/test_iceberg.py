@@ -14,14 +14,15 @@ from random import Random
 from typing import Any
 
 import pytest
-from iceberg import SCHEMA, TYPE, data_file, ids
+from iceberg import TYPE, data_file, ids, new_catalog, new_table
 from pyiceberg.exceptions import CommitFailedException
 from pyiceberg.transforms import BucketTransform, DayTransform, IdentityTransform, TruncateTransform
 
 from flowyarn.common import Row, RowKind, Types, WatermarkStrategy
 from flowyarn.common.time import Duration
 from flowyarn.connectors.iceberg import append
-from flowyarn.connectors.iceberg.sink import IcebergCommitter, IcebergLayout
+from flowyarn.connectors.iceberg.committer import IcebergCommitter
+from flowyarn.connectors.iceberg.sink import IcebergLayout
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.connectors import DeliveryGuarantee
 from flowyarn.datastream.connectors.iceberg import (
@@ -43,19 +44,7 @@ pytestmark = [
 
 @pytest.fixture
 def catalog(tmp_path: Path) -> CatalogLoader:
-    options = {
-        "catalog-type": "jdbc",
-        "uri": f"jdbc:sqlite:{tmp_path}/catalog.db",
-        "warehouse": str(tmp_path / "warehouse"),
-    }
-    loader = CatalogLoader("lake", options)
-    loader.load().create_namespace("sales")
-    return loader
-
-
-def new_table(catalog: CatalogLoader, **properties: str) -> TableLoader:
-    catalog.load().create_table("sales.orders", SCHEMA, properties=properties)
-    return TableLoader.from_catalog(catalog, "sales.orders")
+    return new_catalog(tmp_path)
 
 
 def random_rows(rng: Random, count: int = 100) -> list[Row]:

@@ -20,7 +20,7 @@ from services import service_folder
 
 from flowyarn.common import RestartStrategies, Row, WatermarkStrategy
 from flowyarn.common.time import Duration
-from flowyarn.connectors.iceberg.sink import IcebergCommitter
+from flowyarn.connectors.iceberg.committer import IcebergCommitter
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.connectors.iceberg import (
     CatalogLoader,

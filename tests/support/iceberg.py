@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import datetime
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pyarrow as pa
 
 from flowyarn.common import Row, Types
-from flowyarn.connectors.iceberg.catalog import TableLoader
+from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
 from flowyarn.connectors.iceberg.sink import IcebergLayout
 from flowyarn.connectors.lake.files import DataFile
 from flowyarn.connectors.lake.writer import LakeWriter
@@ -28,6 +29,24 @@ TYPE = Types.ROW_NAMED(
 )
 
 
+def new_catalog(folder: Path) -> CatalogLoader:
+    """A catalog in an SQLite file, with the database `sales`."""
+    options = {
+        "catalog-type": "jdbc",
+        "uri": f"jdbc:sqlite:{folder}/catalog.db",
+        "warehouse": str(folder / "warehouse"),
+    }
+    loader = CatalogLoader("lake", options)
+    loader.load().create_namespace("sales")
+    return loader
+
+
+def new_table(catalog: CatalogLoader, **properties: str) -> TableLoader:
+    """An empty table with the columns of `SCHEMA`."""
+    catalog.load().create_table("sales.orders", SCHEMA, properties=properties)
+    return TableLoader.from_catalog(catalog, "sales.orders")
+
+
 def data_file(loader: TableLoader, sink_id: str, checkpoint_id: int) -> DataFile:
     """A file with one row, whose id is the checkpoint's."""
     context: Any = SimpleNamespace(
@@ -41,7 +60,8 @@ def data_file(loader: TableLoader, sink_id: str, checkpoint_id: int) -> DataFile
         checkpoint_id=checkpoint_id,
     )
     writer = LakeWriter(IcebergLayout(loader, {}), context)
-    row = Row(id=checkpoint_id, name="x", at=None, day=datetime.date(2024, 1, checkpoint_id))
+    day = datetime.date(2024, 1, 1) + datetime.timedelta(checkpoint_id - 1)
+    row = Row(id=checkpoint_id, name="x", at=None, day=day)
     writer.write_batch(RecordBatch.from_rows([row], type_info=TYPE), 0)
     writer.flush(False)
     [file] = writer.prepare_commit()

@@ -28,12 +28,14 @@ from pyiceberg.manifest import (
 from pyiceberg.schema import Schema
 from pyiceberg.table import Table, TableProperties, Transaction
 from pyiceberg.table.metadata import TableMetadata
+from pyiceberg.table.refs import MAIN_BRANCH
 from pyiceberg.table.snapshots import (
     Operation,
     SnapshotSummaryCollector,
     Summary,
     update_snapshot_summaries,
 )
+from pyiceberg.table.update import UpdatesAndRequirements
 from pyiceberg.table.update.snapshot import _FastAppendFiles, _ManifestMergeManager
 from pyiceberg.typedef import Record, TableVersion
 from pyiceberg.types import IntegerType, ListType, NestedField, StructType
@@ -44,8 +46,11 @@ from flowyarn.system.clock import SystemClock
 
 #: Before the id of a sink: the property that has its last checkpoint, and when that was committed.
 PROGRESS: Final = "flowyarn.committed."
+#: The key in a snapshot's summary that names the sink, as Flink has it.
+SINK_ID: Final = "flink.operator-id"
 #: So many sinks a table remembers; the longest idle are forgotten first.
 SINKS_MAX: Final = 100
+_LIMITS: Final = ("min_snapshots_to_keep", "max_snapshot_age_ms", "max_ref_age_ms")
 
 
 def committed_id(metadata: TableMetadata, sink_id: str) -> int:
@@ -83,6 +88,13 @@ class _Append(_FastAppendFiles):
         metadata = self._transaction._table.metadata
         if committed_id(metadata, self.sink_id) >= self.checkpoint_id:
             raise CommittedElsewhereError(f"checkpoint {self.checkpoint_id} is in the table")
+
+    def _commit(self) -> UpdatesAndRequirements:
+        """The branch keeps its own limits of expiry, which pyiceberg would drop."""
+        (adding, moving), requirements = super()._commit()
+        ref = self._transaction.table_metadata.refs.get(MAIN_BRANCH)
+        limits = {} if ref is None else {name: getattr(ref, name) for name in _LIMITS}
+        return (adding, moving.model_copy(update=limits)), requirements
 
     def _manifests(self) -> list[ManifestFile]:
         """A manifest for each way of dividing the table, which may have changed since files began;
@@ -189,7 +201,7 @@ def append(table: Table, sink_id: str, files: Sequence[DataFile]) -> None:
     checkpoint_id = max([one.checkpoint_id for one in files])
     properties = {
         "flink.job-id": sink_id.partition("-")[0],
-        "flink.operator-id": sink_id,
+        SINK_ID: sink_id,
         "flink.max-committed-checkpoint-id": str(checkpoint_id),
     }
     transaction = _Transaction(table)

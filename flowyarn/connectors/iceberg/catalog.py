@@ -21,9 +21,8 @@ if TYPE_CHECKING:
     from pyiceberg.catalog import Catalog
     from pyiceberg.table import Table
 
-#: `catalog-type` -> what pyiceberg calls it. It has none for `hadoop`, whose tables are read only.
-#: Those of a Metastore are `metastore_catalog`.
-_TYPES: Final = {"hadoop": "", "hive": "", "jdbc": "sql", "rest": "rest"}
+#: Values of `catalog-type`. Tables of `hadoop` are read only.
+_TYPES: Final = ("hadoop", "hive", "jdbc", "rest")
 #: Options of Flink's that say which catalog, and those that pyiceberg gets as they are.
 OPTIONS: Final = (
     *("catalog-type", "uri", "warehouse", "hive-conf-dir"),
@@ -151,8 +150,19 @@ class CatalogLoader:
             from flowyarn.connectors.iceberg.metastore import metastore_catalog
 
             return metastore_catalog(self.name, settings, self._properties())
+        properties = self._properties()
         with translated(f"opening the Iceberg catalog {self.name!r}", InputError):
-            return load_catalog(self.name, type=_TYPES[self._type], **self._properties())
+            if self._type == "rest":
+                return load_catalog(self.name, type="rest", **properties)
+            from flowyarn.connectors.iceberg.database import DatabaseTables
+
+            try:
+                return DatabaseTables(self.name, **properties)
+            except ImportError as error:
+                raise ConfigurationError(
+                    f"the database of the Iceberg catalog {self.name!r} needs a driver: {error}",
+                    hint="pip install 'flowyarn[iceberg,jdbc]', and the driver",
+                ) from error
 
     def _properties(self) -> dict[str, str]:
         given = {

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.connectors.iceberg.catalog import TableLoader, translated
 from flowyarn.connectors.lake.types import arrow_schema, row_fields
@@ -16,6 +16,10 @@ from flowyarn.table.table_descriptor import TableDescriptor
 if TYPE_CHECKING:
     from pyiceberg.catalog import Catalog
     from pyiceberg.table import Table
+
+#: Properties of a new table, unless it says otherwise. Each commit writes a file that lists all
+#: snapshots: gigabytes a day, if none of them were removed. The last hundred stay.
+_NEW: Final = {"write.metadata.delete-after-commit.enabled": "true"}
 
 
 def create_missing(loader: TableLoader, table: TableDescriptor) -> None:
@@ -58,7 +62,7 @@ def create(catalog: Catalog, database: str, name: str, table: TableDescriptor) -
     with translated(f"creating the Iceberg table {database}.{name}", SqlError):
         try:
             transaction = catalog.create_table_transaction(
-                (database, name), arrow_schema(fields), properties=properties_of(table)
+                (database, name), arrow_schema(fields), properties=_NEW | properties_of(table)
             )
         except TableAlreadyExistsError:
             return

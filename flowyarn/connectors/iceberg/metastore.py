@@ -27,6 +27,7 @@ from pyiceberg.table import CommitTableResponse, StagedTable, Table
 
 from flowyarn.connectors.hive.types import hive_type
 from flowyarn.connectors.iceberg.append import PROGRESS
+from flowyarn.connectors.iceberg.metadata import MetadataFiles
 from flowyarn.connectors.lake.types import row_fields
 from flowyarn.errors import SqlError
 from flowyarn.hadoop.metastore import (
@@ -66,7 +67,7 @@ def metastore_catalog(
     return _MetastoreTables(name, settings, **properties)
 
 
-class _MetastoreTables(MetastoreCatalog):
+class _MetastoreTables(MetadataFiles):
     def __init__(self, name: str, settings: MetastoreSettings, **properties: str) -> None:
         if settings.warehouse:
             properties = {"warehouse": settings.warehouse, **properties}
@@ -84,12 +85,7 @@ class _MetastoreTables(MetastoreCatalog):
         return self._loaded(known)
 
     def _loaded(self, known: HiveTable) -> Table:
-        location = (known.parameters or {})[_METADATA]
-        metadata = FromInputFile.table_metadata(
-            self._load_file_io(location=location).new_input(location)
-        )
-        files = self._load_file_io(metadata.properties, location)
-        return Table((known.database, known.name), metadata, location, files, self)
+        return self.table_at((known.database, known.name), (known.parameters or {})[_METADATA])
 
     def create_table(self, identifier: Any, schema: Any, *more: Any, **named: Any) -> Table:
         staged = self._create_staged_table(identifier, schema, *more, **named)

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
     from pyiceberg.manifest import DataFile, ManifestEntry, ManifestFile
     from pyiceberg.table import Table
+    from pyiceberg.table.metadata import TableMetadata
     from pyiceberg.table.snapshots import Snapshot
 
 
@@ -34,6 +35,30 @@ class IcebergSplit(LakeSplit):
 
     def deletions(self, schema: pa.Schema) -> Deletions | None:
         return DeletedRows(self, schema) if self.deletes else None
+
+
+def ancestors(metadata: TableMetadata, snapshot_id: int) -> list[Snapshot]:
+    """A snapshot and those before it that have not expired, newest first.
+
+    pyiceberg's `ancestors_of` searches all snapshots for each parent.
+    """
+    snapshots: dict[int | None, Snapshot] = {one.snapshot_id: one for one in metadata.snapshots}
+    line = [snapshots[snapshot_id]]
+    while (parent := snapshots.get(line[-1].parent_snapshot_id)) is not None:
+        line.append(parent)
+    return line
+
+
+def is_first(table: Table, snapshot: Snapshot) -> bool:
+    """Whether a table had no rows before a snapshot.
+
+    Its manifests tell: pyiceberg takes the parent's id away when that expires.
+    """
+    return snapshot.parent_snapshot_id is None and all(
+        one.added_snapshot_id == snapshot.snapshot_id
+        and not (one.existing_files_count or one.deleted_files_count)
+        for one in snapshot.manifests(table.io)
+    )
 
 
 def files_of(table: Table, snapshot: Snapshot, row_filter: Any) -> list[IcebergSplit]:

@@ -9,14 +9,13 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.config.units import parse_memory_size
 from flowyarn.connectors.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.connectors.files import filesystems as fs
-from flowyarn.connectors.iceberg.catalog import TableLoader, translated
+from flowyarn.connectors.iceberg.catalog import TableLoader
+from flowyarn.connectors.iceberg.committer import IcebergCommitter
 from flowyarn.connectors.iceberg.upserts import UpsertWriter
-from flowyarn.connectors.lake.files import DataFile, remove_abandoned
+from flowyarn.connectors.lake.files import remove_abandoned
 from flowyarn.connectors.lake.writer import LakeWriter, Layout
 from flowyarn.errors import (
-    ClusterUnreachableError,
     ConfigurationError,
-    OutputError,
     OutputTargetError,
 )
 
@@ -164,71 +163,6 @@ def data_folder(table: Table) -> str:
     return table.properties.get("write.data.path") or fs.join(table.location(), "data")
 
 
-class IcebergCommitter(Committer):
-    """Adds files to a table."""
-
-    def __init__(self, loader: TableLoader) -> None:
-        self._loader = loader
-        self._table = loader.load()
-
-    def commit(self, committables: Sequence[DataFile]) -> Sequence[DataFile]:
-        """One snapshot for all that is there; what cannot be committed now is given back."""
-        try:
-            return self._commit(committables)
-        except ClusterUnreachableError as error:  # the next attempt will find what the table has
-            logger.warning("the catalog is away table=%s %s", self._loader, error)
-            return committables
-
-    def _commit(self, committables: Sequence[DataFile]) -> Sequence[DataFile]:
-        from flowyarn.connectors.iceberg import append
-
-        left: list[DataFile] = []
-        for sink_id in dict.fromkeys([one.sink_id for one in committables]):
-            with translated(f"reading {self._loader}", OutputError):
-                self._table.refresh()
-            last_id = append.committed_id(self._table.metadata, sink_id)
-            files = [
-                one
-                for one in committables
-                if one.sink_id == sink_id and one.checkpoint_id > last_id
-            ]
-            if files and not last_id and append.may_have_forgotten(self._table.metadata):
-                known = append.known_paths(self._table)
-                files = [one for one in files if one.path not in known]
-            for part in _snapshots(files):
-                if not left and not self._append(sink_id, part) or left:
-                    left += part
-        return left
-
-    def _append(self, sink_id: str, files: Sequence[DataFile]) -> bool:
-        """Whether files are in the table now; if not, they may be later."""
-        from pyiceberg.exceptions import CommitFailedException, CommitStateUnknownException
-
-        from flowyarn.connectors.iceberg import append
-
-        try:
-            with translated(f"writing to {self._loader}", OutputError):
-                append.append(self._table, sink_id, files)
-        except OutputError as error:
-            cause = error.__cause__
-            if isinstance(cause, append.CommittedElsewhereError):
-                return True
-            if not isinstance(cause, CommitFailedException | CommitStateUnknownException):
-                raise
-            logger.warning("another writer was faster table=%s %s", self._loader, error.detail)
-            return False
-        return True
-
-
-def _snapshots(files: Sequence[DataFile]) -> list[Sequence[DataFile]]:
-    """What is committed at once: all, but for rows that take the place of others. What says that a
-    key is gone counts for older snapshots only."""
-    if not any([one.keys for one in files]):
-        return [files] if files else []
-    ids = sorted({one.checkpoint_id for one in files})
-    return [[one for one in files if one.checkpoint_id == number] for number in ids]
-
-
 class IcebergLayout(Layout):
     """Files have all columns, with the numbers by which Iceberg knows them."""
 
@@ -293,7 +227,11 @@ def _check_writable(table: Table, loader: TableLoader, given: Mapping[str, str])
 
     Raises:
         OutputTargetError: they are not.
+        ConfigurationError: it says nonsense about the expiry of snapshots.
     """
+    from flowyarn.connectors.iceberg.expiry import Retention
+
+    Retention.of(table.properties, str(loader))
     reason = None
     if loader.catalog.is_folder:
         reason = "is in a catalog of type hadoop, which says which version is the last by a file"

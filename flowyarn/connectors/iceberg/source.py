@@ -19,6 +19,7 @@ from flowyarn.connectors.base import (
     SplitEnumeratorContext,
 )
 from flowyarn.connectors.iceberg.catalog import TableLoader, translated
+from flowyarn.connectors.iceberg.scan import added_files, ancestors, files_of, is_first
 from flowyarn.connectors.lake.reader import LakeReader, LakeSplit
 from flowyarn.connectors.lake.source import Growth, LakeEnumerator, TableHistory
 from flowyarn.connectors.lake.types import row_fields
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
 #: How often a table is asked for a new snapshot, ms (as in Flink's connector).
 MONITOR_INTERVAL_MS: Final = 60_000
+_KEEP_LONGER: Final = "and keep snapshots for longer: history.expire.max-snapshot-age-ms"
 
 
 class StreamingStartingStrategy(Enum):
@@ -267,8 +269,6 @@ class _Snapshots(TableHistory):
             return self._grown(self._table, seen)
 
     def _grown(self, table: Table, seen: int | None) -> Growth:
-        from flowyarn.connectors.iceberg.scan import files_of
-
         reading, now = self._reading, self._chosen(table)
         if now is None:
             return Growth(0, [])
@@ -312,23 +312,21 @@ class _Snapshots(TableHistory):
         Raises:
             InputError: some of them have expired.
         """
-        from pyiceberg.table.snapshots import ancestors_of
-
-        line = list(ancestors_of(now, table.metadata))
+        line = ancestors(table.metadata, now.snapshot_id)
         ids = [one.snapshot_id for one in line]
         if seen is None:
-            return line[: self._first(ids, line)][::-1]
+            return line[: self._first(table, ids, line)][::-1]
         if seen in ids:
             return line[: ids.index(seen)][::-1]
-        if seen == 0 and line[-1].parent_snapshot_id is None:
+        if seen == line[-1].parent_snapshot_id or (seen == 0 and is_first(table, line[-1])):
             return line[::-1]
         raise InputError(
-            f"the snapshots of {self._loader} after {seen} are not known any more",
-            detail="a job goes on from the last snapshot that it has read",
-            hint="start it anew, or keep snapshots for longer: history.expire.max-snapshot-age-ms",
+            f"snapshots of {self._loader} have expired before this job has read them",
+            detail=f"the last one that it has read: {seen or 'none'}; it may have been rolled back",
+            hint=f"start the job anew, {_KEEP_LONGER}",
         )
 
-    def _first(self, ids: list[int], line: list[Snapshot]) -> int:
+    def _first(self, table: Table, ids: list[int], line: list[Snapshot]) -> int:
         """How many of the latest snapshots are read by who begins."""
         reading, strategy = self._reading, self._reading.strategy
         if reading.interval_ms is None or (
@@ -343,7 +341,14 @@ class _Snapshots(TableHistory):
         if strategy is StreamingStartingStrategy.INCREMENTAL_FROM_EARLIEST_SNAPSHOT:
             return len(ids)
         if strategy is StreamingStartingStrategy.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP:
-            return len([one for one in line if one.timestamp_ms >= (reading.start_ms or 0)])
+            start_ms = reading.start_ms or 0
+            if line[-1].timestamp_ms > start_ms and not is_first(table, line[-1]):
+                raise InputError(
+                    f"snapshots of {self._loader} since {start_ms} ms may have expired",
+                    detail=f"the oldest one that it has is of {line[-1].timestamp_ms} ms",
+                    hint=f"start at that time or later, {_KEEP_LONGER}",
+                )
+            return len([one for one in line if one.timestamp_ms >= start_ms])
         return 1
 
     def _added(self, table: Table, snapshot: Snapshot) -> Sequence[LakeSplit]:
@@ -353,8 +358,6 @@ class _Snapshots(TableHistory):
             InputError: it takes rows back.
         """
         from pyiceberg.table.snapshots import Operation
-
-        from flowyarn.connectors.iceberg.scan import added_files
 
         operation = Operation.APPEND if snapshot.summary is None else snapshot.summary.operation
         if operation == Operation.APPEND:

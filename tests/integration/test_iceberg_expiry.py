@@ -1,0 +1,198 @@
+"""Snapshots of Iceberg tables expire by themselves, and nobody loses a row or gets one twice."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+from iceberg import data_file, ids, new_catalog, new_table
+from processes import await_condition
+from pyiceberg.exceptions import CommitFailedException
+from pyiceberg.table import Table
+
+from flowyarn.connectors.iceberg import append, committer
+from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
+from flowyarn.connectors.iceberg.committer import IcebergCommitter
+from flowyarn.connectors.iceberg.expiry import Retention, expire
+from flowyarn.connectors.iceberg.sink import IcebergSink
+from flowyarn.connectors.iceberg.source import Reading, StreamingStartingStrategy, _Snapshots
+from flowyarn.errors import ConfigurationError, InputError
+from flowyarn.system.clock import SystemClock
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg"),
+]
+
+NO_HISTORY = {"history.expire.max-snapshot-age-ms": "0"}
+DAY_MS = 24 * 60 * 60 * 1000
+
+
+@pytest.fixture
+def catalog(tmp_path: Path) -> CatalogLoader:
+    return new_catalog(tmp_path)
+
+
+def grow(loader: TableLoader, *numbers: int) -> list[int]:
+    """Add a snapshot for each number, each at a time of its own; returns their ids."""
+    table, made = loader.load(), []
+    for number in numbers:
+        await_condition(lambda: SystemClock().now_ms() > table.metadata.last_updated_ms)
+        append.append(table, "sink", [data_file(loader, "sink", number)])
+        made.append(table.snapshots()[-1].snapshot_id)
+    return made
+
+
+def expire_at(table: Table, now_ms: int) -> list[int]:
+    """The snapshots that are left at a time."""
+    expire(table, Retention.of(table.properties, "the table"), now_ms)
+    return [one.snapshot_id for one in table.refresh().snapshots()]
+
+
+def later(days: int) -> int:
+    return SystemClock().now_ms() + days * DAY_MS
+
+
+def referred_to(table: Table) -> set[str]:
+    """The files of all snapshots, found the slow way."""
+    manifests = {one for snapshot in table.snapshots() for one in snapshot.manifests(table.io)}
+    entries = [entry for one in manifests for entry in one.fetch_manifest_entry(table.io)]
+    paths = [one.manifest_list for one in table.snapshots()]
+    paths += [one.manifest_path for one in manifests]
+    paths += [one.data_file.file_path for one in entries]
+    return {one.removeprefix("file://") for one in paths}
+
+
+def on_disk(table: Table) -> set[str]:
+    files = Path(table.location().removeprefix("file://")).rglob("*")
+    return {str(one) for one in files if one.suffix in (".avro", ".parquet")}
+
+
+def test_a_sink_expires_all_it_may_and_a_commit_comes_again(
+    catalog: CatalogLoader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(committer, "COMMITS_PER_EXPIRY", 3)
+    loader = new_table(catalog, **NO_HISTORY, **{"commit.manifest.min-count-to-merge": "2"})
+    quiet = [data_file(loader, "quiet", 1)]
+    assert not IcebergCommitter(loader).commit(quiet)
+    busy, counts = IcebergCommitter(loader), []
+    files = [data_file(loader, "busy", number) for number in range(2, 9)]
+    for file in files:
+        assert not busy.commit([file])
+        counts.append(len(loader.load().snapshots()))
+    assert counts == [1, 2, 3, 1, 2, 3, 1]
+    assert not IcebergCommitter(loader).commit([*quiet, *files])
+    for name in ("quiet", "busy"):
+        IcebergSink(loader).clean_up(name, [], lambda attempt: False)
+    assert ids(loader) == [*range(1, 9)]
+    assert on_disk(loader.load()) == referred_to(loader.load())
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_files_go_when_nothing_refers_to_them(seed: int, catalog: CatalogLoader) -> None:
+    """Others delete rows, add files again, tag, write to branches and roll back meanwhile."""
+    rng = Random(seed)
+    loader = new_table(catalog, **NO_HISTORY, **{"commit.manifest.min-count-to-merge": "3"})
+    grow(loader, 1)
+    table, removed = loader.load(), 0
+    for number in range(2, 40):
+        some = rng.choice(table.refresh().snapshots())
+        action = rng.choice(["add", "add", "add", "delete", "again", "tag", "branch", "back"])
+        files = [one.file for one in table.scan(snapshot_id=some.snapshot_id).plan_files()]
+        now = append.known_paths(table)
+        if action == "add":
+            grow(loader, number)
+        elif action == "delete" and now:
+            table.delete(f"id = {rng.choice(ids(loader))}")
+        elif action in ("again", "branch") and files and files[0].file_path not in now:
+            branch = "main" if action == "again" else "side"
+            with table.transaction() as changes:
+                adding = changes.update_snapshot(branch=branch).fast_append()
+                adding.append_data_file(files[0]).commit()
+        elif action == "tag":
+            table.manage_snapshots().create_tag(some.snapshot_id, f"t{number % 2}").commit()
+        elif action == "back":
+            table.manage_snapshots().set_current_snapshot(some.snapshot_id).commit()
+        if rng.random() < 0.3:
+            refs, before = table.refresh().refs(), on_disk(table)
+            expire_at(table, rng.choice(table.snapshots()).timestamp_ms)
+            assert table.refs() == refs
+            assert on_disk(table) == referred_to(table)
+            removed += len(before - on_disk(table))
+    assert removed
+
+
+def test_a_table_can_be_read_as_it_was_five_days_ago(catalog: CatalogLoader) -> None:
+    loader = new_table(catalog)
+    made = grow(loader, 1, 2, 3)
+    table = loader.load()
+    assert expire_at(table, later(4)) == made
+    second_ms = table.snapshots()[1].timestamp_ms
+    assert expire_at(table, second_ms + 5 * DAY_MS - 1) == made
+    assert expire_at(table, second_ms + 5 * DAY_MS) == made[1:]
+    assert expire_at(table, later(6)) == made[2:]
+
+
+@pytest.mark.parametrize(
+    ("properties", "left"),
+    [({"gc.enabled": "false"}, 3), ({"history.expire.min-snapshots-to-keep": "2"}, 2)],
+)
+def test_a_table_may_keep_more(properties: dict[str, str], left: int, catalog: Any) -> None:
+    loader = new_table(catalog, **properties)
+    made = grow(loader, 1, 2, 3)
+    assert expire_at(loader.load(), later(100)) == made[-left:]
+
+
+def test_branches_and_tags_have_limits_of_their_own(catalog: CatalogLoader) -> None:
+    loader = new_table(catalog, **{"history.expire.max-ref-age-ms": str(20 * DAY_MS)})
+    made = grow(loader, 1, 2, 3, 4, 5, 6)
+    table = loader.load()
+    table.manage_snapshots().create_tag(made[0], "old", max_ref_age_ms=10 * DAY_MS).commit()
+    table.manage_snapshots().create_branch(made[3], "side", min_snapshots_to_keep=2).commit()
+    table.manage_snapshots().create_branch(made[5], "main", min_snapshots_to_keep=2).commit()
+    made += grow(loader, 7)
+    second_ms = table.snapshots()[1].timestamp_ms
+    assert expire_at(table.refresh(), later(6)) == [made[at] for at in (0, 2, 3, 5, 6)]
+    assert table.snapshot_as_of_timestamp(second_ms) is None, "and not the tag's"
+    assert {one.snapshot_id for one in table.history()} == set(made[5:])
+    assert expire_at(table, later(11)) == [made[at] for at in (2, 3, 5, 6)]
+    assert expire_at(table, later(21)) == made[5:]
+    assert list(table.refs()) == ["main"]
+
+
+def test_a_tag_that_is_made_meanwhile_stays(catalog: CatalogLoader) -> None:
+    loader = new_table(catalog)
+    made = grow(loader, 1, 2, 3)
+    table = loader.load()
+    loader.load().manage_snapshots().create_tag(made[0], "late").commit()
+    with pytest.raises(CommitFailedException):
+        expire_at(table, later(6))
+    assert expire_at(table.refresh(), later(6)) == [made[0], made[2]]
+
+
+def test_a_reader_that_is_behind_skips_nothing(catalog: CatalogLoader) -> None:
+    loader = new_table(catalog)
+    reader = _Snapshots(loader, ["id"], Reading(interval_ms=1), None)
+    empty = reader.since(None).seen
+    made = grow(loader, 1, 2, 3)
+    assert len(reader.since(empty).files) == 3
+    since = StreamingStartingStrategy.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP
+    by_time = _Snapshots(loader, ["id"], Reading(interval_ms=1, strategy=since, start_ms=1), None)
+    assert len(by_time.since(None).files) == 3
+    expire_at(loader.load(), later(6))
+    for seen in (empty, made[0]):
+        with pytest.raises(InputError, match="have expired before this job has read them"):
+            reader.since(seen)
+    with pytest.raises(InputError, match="since 1 ms may have expired"):
+        by_time.since(None)
+    grow(loader, 4)
+    assert len(reader.since(made[2]).files) == 1
+
+
+@pytest.mark.parametrize("key", ["gc.enabled", "history.expire.max-snapshot-age-ms"])
+def test_wrong_limits_are_refused(key: str, catalog: CatalogLoader) -> None:
+    loader = new_table(catalog, **{key: "1 d"})
+    with pytest.raises(ConfigurationError, match=f"{key} of .*orders has to be .*, not '1 d'"):
+        IcebergSink(loader).check_job({})

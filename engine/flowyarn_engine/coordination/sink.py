@@ -220,7 +220,9 @@ class _CommitterThread:
                 self.commit(_joined(commits))
                 for one in commits if not self._stopped.is_set() else ():
                     one.then()
-        except Exception as error:  # a committer is user code
+        # A committer is user code. A panic in a library of Rust is no Exception, and the job would
+        # wait for ever if this thread ended without a word.
+        except BaseException as error:
             self._failed(error)
         # Closing may fail after an error, or when nobody has waited for the committer.
         with suppress(Exception):

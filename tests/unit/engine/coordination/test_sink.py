@@ -31,6 +31,8 @@ class World(Committer):
         assert self.gate.wait(5)
         if "bad" in committables:
             raise ValueError("mine")
+        if "panic" in committables:
+            raise BaseException("as Rust does")
         if self.refuse:
             self.refuse -= 1
             self.done += committables[:1]
@@ -174,6 +176,13 @@ def test_an_error_fails_the_job_and_nothing_follows():
     assert "b" not in job.world.done
     left = pickle.loads(job.coordinator.snapshot(1))
     assert [pickle.loads(one) for one in left] == ["bad", "b"]
+
+
+def test_a_committer_that_panics_fails_the_job():
+    job = Job()
+    job.coordinator.commit(encoded("panic"))
+    job.context.actions.get(timeout=5)()
+    assert [str(error) for error in job.context.failures] == ["as Rust does"]
 
 
 def test_without_checkpoints_nothing_is_committed_before_the_job_is_through():

@@ -158,13 +158,15 @@ class SecurityContext:
 
     Args:
         service: "hive@host.of.the.server".
+        keytab: to log in by; None: there is a ticket.
 
     Attributes:
         established: both sides have proved who they are.
     """
 
-    def __init__(self, service: str) -> None:
+    def __init__(self, service: str, keytab: Keytab | None = None) -> None:
         self._service = service
+        self._keytab = keytab
         self._context = c_void_p()
         self.established = False
 
@@ -175,10 +177,10 @@ class SecurityContext:
             GssError: there is no ticket, or the service is another one.
         """
         minor, out, given = c_uint32(), _Buffer(), _buffer(token)
-        with _name(self._service, _HOST_BASED_SERVICE) as name:
+        with _name(self._service, _HOST_BASED_SERVICE) as name, _credential(self._keytab) as own:
             major = _call(
                 "init_sec_context",
-                *(minor, None, byref(self._context), name, byref(_KERBEROS)),
+                *(minor, own, byref(self._context), name, byref(_KERBEROS)),
                 *(c_uint32(_PROTECTED), c_uint32(0), None, byref(given) if token else None),
                 *(None, byref(out), None, None),
             )

@@ -10,7 +10,7 @@ import os
 import socket
 import threading
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,7 +21,7 @@ from flowyarn.errors import (
     ConfigurationError,
 )
 from flowyarn.hadoop import site_files, thrift
-from flowyarn.hadoop.gssapi import GssError
+from flowyarn.hadoop.gssapi import GssError, Keytab
 from flowyarn.hadoop.kerberos import refused
 from flowyarn.hadoop.metastore_types import (
     Capabilities,
@@ -35,13 +35,11 @@ from flowyarn.hadoop.metastore_types import (
 )
 from flowyarn.hadoop.sasl import ByTicket, ByToken, SaslChannel, SaslRefusedError
 from flowyarn.hadoop.thrift import BOOL, I16, I32, TEXT, Codec, list_of, struct_of
-from flowyarn.hadoop.tokens import Token, container_credentials
+from flowyarn.hadoop.tokens import container_credentials
 from flowyarn.system.user import user_name
 
 #: The kind of the Metastore's delegation tokens.
 TOKEN_KIND: Final = "HIVE_DELEGATION_TOKEN"
-#: The name under which Hive's own clients look for the token.
-TOKEN_ALIAS: Final = b"hive.metastore.delegation.token"
 
 #: The default port in Hive's documentation.
 PORT: Final = 9083
@@ -112,6 +110,15 @@ class MetastoreSettings:
         addresses = tuple([_address(uri) for uri in uris.split(",") if uri.strip()])
         return MetastoreSettings(addresses, principal, _value(site, "warehouse.dir"))
 
+    def as_site(self) -> dict[str, str]:
+        """The keys of a `hive-site.xml` that says this, and nothing else."""
+        return {
+            "hive.metastore.uris": ",".join([f"thrift://{one}" for one in self.addresses]),
+            "hive.metastore.sasl.enabled": str(bool(self.principal)).lower(),
+            "hive.metastore.kerberos.principal": self.principal,
+            "hive.metastore.warehouse.dir": self.warehouse,
+        }
+
 
 def _value(site: Mapping[str, str], key: str) -> str:
     """A key by its name, which Hive 3 has made shorter."""
@@ -171,7 +178,8 @@ class Metastore:
     """Asks a Metastore. Threads may share one.
 
     It connects when it is first asked, and again where a connection was lost. What changes nothing
-    is then asked once more, of the next server if there are several.
+    is then asked once more, of the next server if there are several. With a keytab it logs in by
+    that, else by the container's token or the user's ticket.
 
     Raises (all methods):
         ClusterUnreachableError: no server answers.
@@ -179,8 +187,9 @@ class Metastore:
         MetastoreError: it refuses.
     """
 
-    def __init__(self, settings: MetastoreSettings) -> None:
+    def __init__(self, settings: MetastoreSettings, keytab: Keytab | None = None) -> None:
         self.settings = settings
+        self._keytab = keytab
         self._lock = threading.Lock()
         self._connection: socket.socket | None = None
         self._channel: thrift.Channel | None = None
@@ -252,17 +261,6 @@ class Metastore:
             "get_partitions_by_names", *given, result=list_of(_PARTITION)
         )
         return partitions
-
-    def delegation_token(self, owner: str, renewer: str) -> Token:
-        """A token by which others prove for a time that they work for a user.
-
-        Args:
-            owner: the user: the one who asks, as a rule.
-            renewer: who may make it last longer.
-        """
-        given = (TEXT, owner), (TEXT, renewer)
-        text = self.ask("get_delegation_token", *given, result=TEXT)
-        return replace(Token.from_url_string(text), alias=TOKEN_ALIAS, kind=TOKEN_KIND)
 
     # ----------------------------------------------------------------------------------- changes
 
@@ -391,11 +389,12 @@ class Metastore:
             thrift.call(channel, "set_ugi", *given, result=list_of(TEXT))
             return channel
         token = container_credentials().of_kind(TOKEN_KIND)
-        if token is not None:
+        if token is not None and self._keytab is None:
             return SaslChannel(channel, ByToken(token))
         service, _, rest = self.settings.principal.partition("/")
         named = rest.partition("@")[0]
         try:
-            return SaslChannel(channel, ByTicket(service, host if named == "_HOST" else named))
+            ticket = ByTicket(service, host if named == "_HOST" else named, self._keytab)
+            return SaslChannel(channel, ticket)
         except GssError as error:
             raise refused(error) from error

@@ -16,7 +16,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Final
 
-from flowyarn.hadoop.gssapi import SecurityContext
+from flowyarn.hadoop.gssapi import Keytab, SecurityContext
 from flowyarn.hadoop.thrift import Channel
 from flowyarn.hadoop.tokens import Token
 
@@ -77,12 +77,13 @@ class ByTicket(Mechanism):
     Args:
         service: the first part of the server's principal, `hive`.
         host: of the server.
+        keytab: to log in by; None: there is a ticket.
     """
 
     name = b"GSSAPI"
 
-    def __init__(self, service: str, host: str) -> None:
-        self._context = SecurityContext(f"{service}@{host}")
+    def __init__(self, service: str, host: str, keytab: Keytab | None = None) -> None:
+        self._context = SecurityContext(f"{service}@{host}", keytab)
 
     def first(self) -> bytes:
         return self._context.step()

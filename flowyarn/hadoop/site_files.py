@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -24,3 +25,14 @@ def read(path: Path) -> dict[str, str]:
         if key and value is not None:
             values[key.strip()] = value.strip()
     return values
+
+
+def content(values: Mapping[str, str]) -> bytes:
+    """A file with these keys and values."""
+    root = ElementTree.Element("configuration")
+    for key, value in values.items():
+        one = ElementTree.SubElement(root, "property")
+        ElementTree.SubElement(one, "name").text = key
+        ElementTree.SubElement(one, "value").text = value
+    text: bytes = ElementTree.tostring(root)
+    return text

@@ -11,7 +11,7 @@ import io
 import os
 import re
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -100,6 +100,12 @@ class Credentials:
         """The first token of that kind."""
         return next((token for token in self.tokens if token.kind == kind), None)
 
+    def replaced(self, tokens: Sequence[Token]) -> Credentials:
+        """With these tokens in place of all of their kinds."""
+        kinds = {token.kind for token in tokens}
+        others = [token for token in self.tokens if token.kind not in kinds]
+        return replace(self, tokens=(*others, *tokens))
+
     def named(self, name_nodes: Mapping[str, str]) -> Credentials:
         """With each NameNode's token also under the name by which clients call it.
 
@@ -126,16 +132,14 @@ def container_credentials() -> Credentials:
         return Credentials()
 
 
-def replace_hdfs_tokens(data: bytes) -> None:
-    """Have this process and its children use other tokens for HDFS: those of a file's content.
+def replace_tokens(data: bytes) -> None:
+    """Have this process and its children use other tokens: those of a file's content.
 
-    hdfs-native reads them anew for each connection. Tokens for other services stay as they are.
+    They are read anew for each connection. Tokens of other kinds stay as they are.
     """
     if FILE_VARIABLE not in os.environ:
         return
-    old = container_credentials()
-    others = [token for token in old.tokens if token.kind != HDFS_KIND]
-    new = replace(old, tokens=(*others, *Credentials.from_bytes(data).tokens))
+    new = container_credentials().replaced(Credentials.from_bytes(data).tokens)
     write_private(Path(os.environ[FILE_VARIABLE]), new.to_bytes())
 
 

@@ -12,7 +12,9 @@ from services import service_folder
 
 from flowyarn.deployment.yarn.application_tokens import metastore_tokens
 from flowyarn.errors import AuthenticationError
+from flowyarn.hadoop.gssapi import Keytab
 from flowyarn.hadoop.metastore import Metastore, MetastoreSettings
+from flowyarn.hadoop.metastore_tokens import new_token, renew_token
 from flowyarn.hadoop.metastore_types import Database
 from flowyarn.hadoop.tokens import FILE_VARIABLE, Credentials
 
@@ -53,6 +55,11 @@ def test_by_ticket_and_by_token(
     (tmp_path / "tokens").write_bytes(Credentials((token,)).to_bytes())
     monkeypatch.setenv(FILE_VARIABLE, str(tmp_path / "tokens"))
     assert Metastore(settings).databases() == ["default", "large"]
+    # The JobManager renews it by itself, or gets new ones by a keytab.
+    ends_ms = [renew_token(Metastore(settings), token) for _ in range(2)]
+    assert ends_ms[0] < ends_ms[1]
+    keytab = Keytab(str(realm / "flow.keytab"), "flow", str(tmp_path / "of-keytab"))
+    assert new_token(Metastore(settings, keytab), "flow").identifier != token.identifier
     changed = Credentials((type(token)(**{**vars(token), "password": b"guessed"}),))
     (tmp_path / "tokens").write_bytes(changed.to_bytes())
     with pytest.raises(AuthenticationError, match="does not believe who this is"):

@@ -10,7 +10,7 @@ import json
 import logging
 import os
 import urllib.request
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -29,10 +29,11 @@ from flowyarn.hadoop.tokens import (
     Credentials,
     Token,
     addresses,
-    replace_hdfs_tokens,
+    replace_tokens,
 )
 from flowyarn.system.clock import Clock, SystemClock
 from flowyarn_engine.entrypoint.yarn_container import YarnContainer, other_file_systems
+from flowyarn_engine.entrypoint.yarn_metastore_token import keep_metastore_token
 from flowyarn_engine.jobmanager.drivers import yarn_rest
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.link import Acceptor, TaskManagerLink
@@ -164,7 +165,7 @@ class TokenKeeper:
     def __init__(self, fetch: Callable[[], tuple[list[Token], int]], clock: Clock) -> None:
         self._fetch, self._clock = fetch, clock
         self._links: set[TaskManagerLink] = set()
-        self._data = b""
+        self._new = Credentials()
 
     async def renew(self) -> float:
         """Replace the tokens; how long these are good for (s).
@@ -175,13 +176,17 @@ class TokenKeeper:
         tokens, end_ms = await asyncio.to_thread(self._fetch)
         names = await asyncio.to_thread(addresses, [token.service for token in tokens])
         new = [for_service(token, names.get(token.service, token.service)) for token in tokens]
-        # TaskManagers get only the new tokens: those of the ApplicationMaster are none of their
+        self.hand_out(Credentials(tuple(new)).named(names).tokens)
+        return (end_ms - self._clock.now_ms()) / 1000
+
+    def hand_out(self, tokens: Sequence[Token]) -> None:
+        """Let all containers use these tokens in place of older ones of their kinds."""
+        # TaskManagers get only new tokens: those of the ApplicationMaster are none of their
         # business.
-        self._data = Credentials(tuple(new)).named(names).to_bytes()
-        replace_hdfs_tokens(self._data)
+        self._new = self._new.replaced(tokens)
+        replace_tokens(self._new.to_bytes())
         for link in self._links:
             link.send(self._message)
-        return (end_ms - self._clock.now_ms()) / 1000
 
     async def begin(self, patience_s: float) -> float:
         """Replace the tokens, as `renew` does; a NameNode that serves is waited for."""
@@ -228,7 +233,7 @@ class TokenKeeper:
 
     @property
     def _message(self) -> pb.ToTaskManager:
-        return pb.ToTaskManager(hadoop_tokens=pb.HadoopTokens(credentials=self._data))
+        return pb.ToTaskManager(hadoop_tokens=pb.HadoopTokens(credentials=self._new.to_bytes()))
 
 
 @asynccontextmanager
@@ -237,21 +242,24 @@ async def tokens_kept(
 ) -> AsyncIterator[TokenKeeper | None]:
     """Log in by the application's keytab, and keep its tokens good meanwhile; None: it has none.
 
+    The token for a Hive Metastore is kept good either way.
+
     Raises:
         ClusterError: HDFS gives no tokens.
     """
     principal = configuration.get(options.KERBEROS_PRINCIPAL) or ""
     keytab = shipped_keytab(container.folder, principal)
     await asyncio.to_thread(yarn_rest.log_in, keytab)
-    if keytab is None:
-        yield None
-        return
-    site = container.hadoop_site()
-    systems = file_systems(site, [site.get("fs.defaultFS", ""), *other_file_systems()])
-    source = TokenSource(keytab, container.user, systems)
-    keeper = TokenKeeper(source.fetch, SystemClock())
-    running = asyncio.ensure_future(keeper.run(await keeper.begin(patience_s())))
+    keeper, running = None, []
+    if keytab is not None:
+        site = container.hadoop_site()
+        systems = file_systems(site, [site.get("fs.defaultFS", ""), *other_file_systems()])
+        keeper = TokenKeeper(TokenSource(keytab, container.user, systems).fetch, SystemClock())
+        running.append(asyncio.ensure_future(keeper.run(await keeper.begin(patience_s()))))
+    hand_out = keeper.hand_out if keeper else None
+    running.append(asyncio.ensure_future(keep_metastore_token(container.user, keytab, hand_out)))
     try:
         yield keeper
     finally:
-        running.cancel()
+        for one in running:
+            one.cancel()

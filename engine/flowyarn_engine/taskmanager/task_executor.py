@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError
-from flowyarn.hadoop.tokens import replace_hdfs_tokens
+from flowyarn.hadoop.tokens import replace_tokens
 from flowyarn.records.compiled import say_if_missing
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.certificates import Certificates
@@ -178,7 +178,7 @@ class TaskExecutor:
             case "refused":
                 raise ClusterError("the JobManager refused us", detail=message.refused.reason)
             case "hadoop_tokens":
-                replace_hdfs_tokens(message.hadoop_tokens.credentials)
+                replace_tokens(message.hadoop_tokens.credentials)
             case "shutdown":
                 logger.info("told to shut down: %s", message.shutdown.reason)
                 return True

@@ -1,6 +1,6 @@
 """The tokens that an application begins with, where there is Kerberos: for HDFS, YARN and Hive.
 
-YARN renews them as long as they can be renewed.
+YARN renews them as long as they can be renewed; the JobManager does that for Hive's.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.resource_manager import ResourceManager
 from flowyarn.errors import ClusterError, ConfigurationError
 from flowyarn.hadoop.metastore import Metastore, MetastoreSettings
+from flowyarn.hadoop.metastore_tokens import new_token
 from flowyarn.hadoop.tokens import Token, addresses
 from flowyarn.system.standard_streams import say
 from flowyarn_engine.entrypoint.yarn_tokens import TokenSource, file_systems, for_service
@@ -49,7 +50,7 @@ def metastore_tokens(user: str) -> list[Token]:
         return []
     metastore = Metastore(settings)
     try:
-        return [metastore.delegation_token(user, user)]
+        return [new_token(metastore, user)]
     except ClusterError as error:
         say(f"warning: jobs cannot ask the Hive Metastore: {error.message}")
         return []

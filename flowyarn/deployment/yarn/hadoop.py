@@ -10,9 +10,9 @@ import re
 import shutil
 import zipfile
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from xml.etree import ElementTree
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config.options import KERBEROS_CONF, KERBEROS_KEYTAB, KERBEROS_PRINCIPAL
@@ -20,6 +20,7 @@ from flowyarn.deployment.yarn.principals import local_name
 from flowyarn.errors import ConfigurationError
 from flowyarn.hadoop import site_files
 from flowyarn.hadoop.kerberos import log_in, principal
+from flowyarn.hadoop.metastore import MetastoreSettings
 from flowyarn.hadoop.tokens import FILE_VARIABLE
 from flowyarn.system.user import user_name
 
@@ -157,13 +158,8 @@ class HadoopConfiguration:
         if not site.is_file() or b":include" in site.read_bytes():
             return False
         values = {**site_files.read(site), "yarn.am.liveness-monitor.expiry-interval-ms": "1000"}
-        root = ElementTree.Element("configuration")
-        for key, value in values.items():
-            one = ElementTree.SubElement(root, "property")
-            ElementTree.SubElement(one, "name").text = key
-            ElementTree.SubElement(one, "value").text = value
         with zipfile.ZipFile(path, "w") as jar:
-            jar.writestr("yarn-site.xml", ElementTree.tostring(root))
+            jar.writestr("yarn-site.xml", site_files.content(values))
         return True
 
     def pack(self, path: Path) -> None:
@@ -172,6 +168,10 @@ class HadoopConfiguration:
             for name in _FILES:
                 if (self.folder / name).is_file():
                     archive.write(self.folder / name, name)
+            # Hive's own file may have the password of the Metastore's database, so it stays here.
+            with suppress(ConfigurationError):
+                site = MetastoreSettings.of().as_site()
+                archive.writestr("hive-site.xml", site_files.content(site))
 
 
 def check_tools(environ: Mapping[str, str] | None = None) -> None:

@@ -29,7 +29,7 @@ from measure import spread
 from flowyarn.common import WatermarkStrategy
 from flowyarn.common.typeinfo import Types
 from flowyarn.connectors.base import Committer
-from flowyarn.connectors.delta.sink import DeltaCommitter
+from flowyarn.connectors.delta.committer import DeltaCommitter
 from flowyarn.connectors.discard import DiscardingSink
 from flowyarn.connectors.iceberg.committer import IcebergCommitter
 from flowyarn.connectors.lake.files import DataFile

@@ -19,7 +19,7 @@ from deltalake import CommitProperties, DeltaTable, QueryBuilder, Transaction, w
 from processes import await_condition
 
 from flowyarn.common import RestartStrategies, Row, Types, WatermarkStrategy
-from flowyarn.connectors.delta.sink import DeltaCommitter
+from flowyarn.connectors.delta.committer import DeltaCommitter
 from flowyarn.connectors.lake.files import DataFile
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.connectors import DeliveryGuarantee

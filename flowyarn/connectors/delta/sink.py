@@ -15,13 +15,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.connectors.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.connectors.delta import log
+from flowyarn.connectors.delta.committer import RETENTION, DeltaCommitter
 from flowyarn.connectors.files import filesystems as fs
-from flowyarn.connectors.lake.files import DataFile, remove_abandoned
-from flowyarn.connectors.lake.types import arrow_schema
-from flowyarn.connectors.lake.writer import LakeWriter, Layout
+from flowyarn.connectors.lake.files import remove_abandoned
+from flowyarn.connectors.lake.types import arrow_schema, missing_columns
+from flowyarn.connectors.lake.upserts import UpsertWriter
+from flowyarn.connectors.lake.writer import NEW_COLUMNS_TRIES, LakeWriter, Layout
 from flowyarn.errors import ConfigurationError, OutputError, OutputTargetError
 from flowyarn.records.data_types import RowType
-from flowyarn.system.clock import SystemClock
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -29,8 +30,6 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-#: What makes Delta forget which checkpoints a table has.
-_RETENTION: Final = "delta.setTransactionRetentionDuration"
 #: What a table can demand of its writers that this one does not do -> how that shows in the
 #: metadata of a column.
 _COMPUTED: Final = ("delta.generationExpression", "delta.invariants", "delta.identity.start")
@@ -45,6 +44,16 @@ class DeltaSink(Sink):
 
     `DeltaSink.for_row_data(path, None, DataTypes.ROW([...])).build()`. New rows are seen when a
     checkpoint is complete, or when the input has ended.
+
+    Args:
+        path: a local folder or a URL.
+        row_type: the columns.
+        partition_keys: the columns by which the table is divided.
+        properties: of a table that is made.
+        keys: columns of which the table has each combination of values once: a row takes the place
+            of an older one, and one that is taken back (see `RowKind`) removes it. The stream has
+            to be keyed by them.
+        merges_schema: the table gets the columns that it lacks, when the job starts.
     """
 
     two_phase = True
@@ -57,11 +66,15 @@ class DeltaSink(Sink):
         row_type: RowType,
         partition_keys: Sequence[str] = (),
         properties: Mapping[str, str] | None = None,
+        keys: Sequence[str] = (),
+        merges_schema: bool = False,
     ) -> None:
         self.path = fs.absolute(path).rstrip("/")
         self.row_type = row_type
         self.partition_keys = tuple(partition_keys)
         self.properties = dict(properties or {})
+        self.keys = tuple(keys)
+        self.merges_schema = merges_schema
 
     @staticmethod
     def for_row_data(
@@ -83,15 +96,23 @@ class DeltaSink(Sink):
             self._path = path
             self._row_type = row_type
             self._partition_keys: tuple[str, ...] = ()
+            self._merges_schema = False
 
         def with_partition_columns(self, *partition_columns: str) -> Any:
             """Divide the table by the values of these columns."""
             self._partition_keys = partition_columns
             return self
 
+        def with_merge_schema(self, merge_schema: bool) -> Any:
+            """Give the table the columns that it lacks, when the job starts."""
+            self._merges_schema = merge_schema
+            return self
+
         def build(self) -> DeltaSink:
             """The sink."""
-            return DeltaSink(self._path, self._row_type, self._partition_keys)
+            return DeltaSink(
+                self._path, self._row_type, self._partition_keys, merges_schema=self._merges_schema
+            )
 
     def check_job(self, configuration: Mapping[str, str]) -> None:
         log.check_installed()
@@ -102,6 +123,11 @@ class DeltaSink(Sink):
                     f"a Delta table cannot be divided by {key!r}",
                     detail=f"that is {types.get(key, 'none of its columns')}",
                 )
+        unknown = [key for key in self.keys if key not in types]
+        if unknown:
+            raise ConfigurationError(
+                f"the key {unknown[0]!r} is no column", detail=f"there are {', '.join(types)}"
+            )
         times = [name for name, one in types.items() if one.name == "TIME"]
         if times:
             raise ConfigurationError(
@@ -119,7 +145,33 @@ class DeltaSink(Sink):
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        return LakeWriter(_DeltaLayout(self), context)
+        if self.merges_schema:
+            self._add_columns()
+        layout = _DeltaLayout(self)
+        return (
+            UpsertWriter(layout, context, self.keys) if self.keys else LakeWriter(layout, context)
+        )
+
+    def _add_columns(self) -> None:
+        """Give the table the columns that it lacks.
+
+        Raises:
+            OutputError: others are faster again and again.
+        """
+        from deltalake import Schema
+        from deltalake.exceptions import CommitFailedError
+
+        with log.translated("adding columns to", self.path, OutputError):
+            for tries_left in reversed(range(NEW_COLUMNS_TRIES)):
+                table = self.table()
+                new = missing_columns(self.row_type, log.arrow_schema(table).names)
+                try:
+                    if new:
+                        table.alter.add_columns(Schema.from_arrow(new).fields)
+                    return
+                except CommitFailedError:
+                    if not tries_left:
+                        raise
 
     def create_committer(self) -> Committer:
         return DeltaCommitter(self.path, self.table())
@@ -127,88 +179,20 @@ class DeltaSink(Sink):
     def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
         table = self.table()
         committed_id = table.transaction_version(sink_id)
-        if committed_id is None and _RETENTION in table.metadata().configuration:
+        if committed_id is None and RETENTION in table.metadata().configuration:
             return  # it may have been forgotten: any file may be in the table
         paths = {one.path for one in known}
         count = remove_abandoned(self.path, sink_id, committed_id or 0, paths, is_later)
         logger.info("removed files that nobody commits count=%d table=%s", count, self.path)
 
 
-class DeltaCommitter(Committer):
-    """Adds files to the log of a table."""
-
-    def __init__(self, path: str, table: DeltaTable) -> None:
-        self._path = path
-        self._table = table
-
-    def commit(self, committables: Sequence[DataFile]) -> Sequence[DataFile]:
-        """One version for all that is there; what a conflict prevents is given back."""
-        from deltalake.exceptions import CommitFailedError, DeltaProtocolError
-
-        left: list[DataFile] = []
-        for sink_id in dict.fromkeys([one.sink_id for one in committables]):
-            with log.translated("reading", self._path, OutputError):
-                self._table.update_incremental()
-                committed_id = self._table.transaction_version(sink_id) or 0
-            files = [
-                one
-                for one in committables
-                if one.sink_id == sink_id and one.checkpoint_id > committed_id
-            ]
-            if committed_id == 0 and files:
-                files = self._without_known(files)
-            if not files:
-                continue
-            try:
-                with log.translated("writing to", self._path, OutputError):
-                    self._add(sink_id, files)
-            except OutputError as error:
-                if isinstance(error.__cause__, DeltaProtocolError):
-                    raise OutputTargetError(error.message, detail=error.detail) from error
-                if not isinstance(error.__cause__, CommitFailedError):
-                    raise
-                logger.warning("another writer was faster table=%s %s", self._path, error.detail)
-                left += files
-        return left
-
-    def _without_known(self, files: Sequence[DataFile]) -> list[DataFile]:
-        """Files that are not in the table; asked where it may have forgotten its checkpoints."""
-        if _RETENTION not in self._table.metadata().configuration:
-            return list(files)
-        known = set(self._table.file_uris())
-        return [one for one in files if one.path not in known]
-
-    def _add(self, sink_id: str, files: Sequence[DataFile]) -> None:
-        from deltalake import CommitProperties, Transaction
-        from deltalake.transaction import AddAction, RemoveAction
-
-        keys = self._table.metadata().partition_columns
-        now_ms = SystemClock().now_ms()
-        actions: list[AddAction | RemoveAction] = [
-            AddAction(
-                one.path.removeprefix(self._path).lstrip("/"),
-                one.size,
-                dict(zip(keys, one.partition, strict=True)),
-                now_ms,
-                True,
-                json.dumps(one.statistics),
-            )
-            for one in files
-        ]
-        checkpoint_id = max([one.checkpoint_id for one in files])
-        transaction = Transaction(sink_id, checkpoint_id, now_ms)
-        self._table.create_write_transaction(
-            actions,
-            "append",
-            self._table.schema(),
-            keys,
-            commit_properties=CommitProperties(app_transactions=[transaction]),
-        )
-
-
 class _DeltaLayout(Layout):
-    """Files lack the columns by which the table is divided: the log has their values, as texts."""
+    """Files lack the columns by which the table is divided: the log has their values, as texts.
 
+    Files of changes, which only the committer reads, have all columns and are not divided.
+    """
+
+    adds_columns = "'mergeSchema' = 'true', or with_merge_schema(True) of the sink's builder,"
     codec = "snappy"  # what all readers of Delta tables have
 
     def __init__(self, sink: DeltaSink) -> None:
@@ -225,6 +209,8 @@ class _DeltaLayout(Layout):
                 f"{self.name} is divided by {', '.join(self._keys) or 'no column'}, "
                 f"not by {', '.join(sink.partition_keys)}"
             )
+        if sink.keys:
+            self._keys = []
         self.stored = pa.schema([one for one in self.schema if one.name not in self._keys])
 
     def partition_columns(self, rows: pa.RecordBatch) -> Sequence[pa.Array]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
@@ -29,6 +30,8 @@ from flowyarn.records.data_types import DataTypes, RowType
 if TYPE_CHECKING:
     import pyarrow as pa
     from deltalake import DeltaTable
+
+logger = logging.getLogger(__name__)
 
 #: How often a table is asked for a new version, ms (as in Flink's connector).
 CHECK_INTERVAL_MS: Final = 5_000
@@ -61,17 +64,24 @@ class DeltaSource(Source):
         path: a local folder or a URL.
         row_type: the columns that are read; None: all that the table has now.
         reading: which versions.
+        row_filter: a condition of SQL; of what the table has at the start, files without such rows
+            are not read. (Files that have some are read whole.)
 
     Raises:
         InputError: there is no table, or it has no such column or version.
     """
 
     def __init__(
-        self, path: str, row_type: RowType | None = None, reading: Reading | None = None
+        self,
+        path: str,
+        row_type: RowType | None = None,
+        reading: Reading | None = None,
+        row_filter: str | None = None,
     ) -> None:
         self.path = fs.absolute(path).rstrip("/")
         self.row_type = row_type or table_type(log.open_table(self.path))
         self.reading = reading or Reading()
+        self.row_filter = row_filter
         if self.reading.interval_ms is not None:
             self.boundedness = Boundedness.CONTINUOUS_UNBOUNDED
 
@@ -91,7 +101,7 @@ class DeltaSource(Source):
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> SplitEnumerator[LakeSplit]:
-        history = _Versions(self.path, self.row_type.names, self.reading)
+        history = _Versions(self.path, self.row_type.names, self.reading, self.row_filter)
         return LakeEnumerator(context, history, self.reading.interval_ms, restored)
 
     def create_reader(self, context: SourceReaderContext) -> SourceReader[LakeSplit]:
@@ -189,10 +199,13 @@ def check_columns(names: Sequence[str], there: Sequence[str], path: str) -> None
 class _Versions(TableHistory):
     """The versions of a table. How far it was looked at is the number of the last one."""
 
-    def __init__(self, path: str, names: Sequence[str], reading: Reading) -> None:
+    def __init__(
+        self, path: str, names: Sequence[str], reading: Reading, row_filter: str | None
+    ) -> None:
         self._path = path
         self._names = names
         self._reading = reading
+        self._filter = row_filter
         self._table: DeltaTable | None = None
 
     def since(self, seen: int | None) -> Growth:
@@ -223,7 +236,7 @@ class _Versions(TableHistory):
         return -1 if found is None else found
 
     def _whole(self, table: DeltaTable) -> Growth:
-        """All rows of a version."""
+        """All rows of a version, in the order in which they were written."""
         import numpy as np
         import pyarrow as pa
 
@@ -236,11 +249,28 @@ class _Versions(TableHistory):
                 for path, rows in batch.to_pydict().values()
             }
             actions = pa.table(table.get_add_actions()).to_pylist()
+        actions = self._wanted(table, actions)
+        actions.sort(key=lambda one: (one["modification_time"], one["path"]))
         files = [
             self._split(one["path"], one["size_bytes"], one.get("partition") or {}, names, kept)
             for one in actions
         ]
-        return Growth(table.version(), sorted(files, key=lambda one: one.path))
+        return Growth(table.version(), files)
+
+    def _wanted(self, table: DeltaTable, actions: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        """The files that may have rows which pass the filter."""
+        from deltalake.exceptions import DeltaError
+
+        if not self._filter:
+            return actions
+        try:
+            uris = table.file_uris(file_pruning_predicate=self._filter)
+        except (DeltaError, ValueError) as error:  # rows are filtered afterwards anyway
+            logger.info("all files are read table=%s filter=%s %s", self._path, self._filter, error)
+            return actions
+        # A path that the library spells in another way is not found here, and so its file is read.
+        unwanted = set(map(_plain, table.file_uris())) - set(map(_plain, uris))
+        return [one for one in actions if _plain(fs.join(self._path, one["path"])) not in unwanted]
 
     def _added(self, table: DeltaTable, version: int) -> list[LakeSplit]:
         """The files that came with a version."""
@@ -305,6 +335,13 @@ class _Versions(TableHistory):
             columns={one: key for one, key in names.items() if one != key},
             kept=kept.get(path, b""),
         )
+
+
+def _plain(path: str) -> str:
+    """A path as it is compared, however often it was quoted."""
+    while (plain := unquote(path)) != path:
+        path = plain
+    return path.removeprefix("file://")
 
 
 def _value(text: str | None, kind: pa.DataType) -> Any:

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.connectors.delta import log
 from flowyarn.connectors.delta.sink import DeltaSink
 from flowyarn.connectors.delta.source import CHECK_INTERVAL_MS, DeltaSource, Reading, table_type
+from flowyarn.connectors.lake.filters import FILTER, narrowed
+from flowyarn.connectors.lake.upserts import keyed
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import SqlError
 from flowyarn.formats.table import is_true
 from flowyarn.records.data_types import DataTypes
-from flowyarn.table.connectors.base import Connector, choice, number
+from flowyarn.table.connectors.base import Accepts, Connector, choice, number
+from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.schema import Schema
 from flowyarn.table.sql.nodes import Column
 from flowyarn.table.table_descriptor import TableDescriptor
 
+_MERGE, _UPSERT = "mergeSchema", "upsert-enabled"
 #: Options for reading a table once, and for following it.
 _ONCE: Final = ("versionAsOf", "timestampAsOf")
 _ON: Final = (
@@ -29,13 +34,24 @@ class DeltaTable(Connector):
     """New rows, in a version for each checkpoint. Options are those of Delta's own connector."""
 
     name = "delta"
-    options = ("table-path", "mode", *_ONCE, *_ON, "delta.")
+    options = ("table-path", "mode", *_ONCE, *_ON, FILTER, _MERGE, _UPSERT, "delta.")
     required = ("table-path",)
 
     def check(self, table: TableDescriptor) -> None:
         """Say what is wrong with the options."""
         super().check(table)
         reading(table)
+        if is_true(table.options, _UPSERT) and not table.schema.primary_key:
+            raise SqlError(
+                "upsert-enabled needs a primary key", hint="PRIMARY KEY (column) NOT ENFORCED"
+            )
+
+    def accepts(self, table: TableDescriptor) -> Accepts:
+        return Accepts.UPSERTS if is_true(table.options, _UPSERT) else Accepts.INSERTS
+
+    def narrowed(self, table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
+        """Leave out files that have no such rows."""
+        return narrowed(table, conditions)
 
     def read(
         self,
@@ -45,14 +61,19 @@ class DeltaTable(Connector):
         watermarks: WatermarkStrategy | None,
     ) -> DataStream:
         fields = DataTypes.ROW(table.schema.physical_fields)
-        source = DeltaSource(table.options["table-path"], fields, reading(table))
+        source = DeltaSource(
+            table.options["table-path"], fields, reading(table), table.options.get(FILTER)
+        )
         return env.from_source(source, watermarks, name)
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         properties = {key: one for key, one in table.options.items() if key.startswith("delta.")}
         fields = DataTypes.ROW(table.schema.written_fields)
         path = table.options["table-path"]
-        return rows.sink_to(DeltaSink(path, fields, table.partition_keys, properties))
+        keys = table.schema.primary_key if is_true(table.options, _UPSERT) else ()
+        merges = is_true(table.options, _MERGE)
+        sink = DeltaSink(path, fields, table.partition_keys, properties, keys, merges)
+        return (keyed(rows, keys) if keys else rows).sink_to(sink)
 
 
 def reading(table: TableDescriptor) -> Reading:

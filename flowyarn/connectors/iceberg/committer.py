@@ -9,7 +9,7 @@ from typing import Final
 from flowyarn.connectors.base import Committer
 from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.iceberg.catalog import TableLoader, translated
-from flowyarn.connectors.lake.files import DataFile
+from flowyarn.connectors.lake.files import DataFile, commits_of
 from flowyarn.errors import ClusterUnreachableError, FlowyarnError, OutputError
 from flowyarn.system.clock import SystemClock
 
@@ -77,7 +77,7 @@ class IcebergCommitter(Committer):
                 known = append.known_paths(self._table)
                 # A file that is gone was committed, compacted, and has expired.
                 files = [one for one in files if one.path not in known and fs.exists(one.path)]
-            for part in _snapshots(files):
+            for part in commits_of(files):
                 if not left and not self._append(sink_id, part) or left:
                     left += part
         return left
@@ -100,12 +100,3 @@ class IcebergCommitter(Committer):
             logger.warning("another writer was faster table=%s %s", self._loader, error.detail)
             return False
         return True
-
-
-def _snapshots(files: Sequence[DataFile]) -> list[Sequence[DataFile]]:
-    """What is committed at once: all, but for rows that take the place of others. What says that a
-    key is gone counts for older snapshots only."""
-    if not any([one.keys for one in files]):
-        return [files] if files else []
-    ids = sorted({one.checkpoint_id for one in files})
-    return [[one for one in files if one.checkpoint_id == number] for number in ids]

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 from pyiceberg.catalog import MetastoreCatalog
 from pyiceberg.exceptions import CommitFailedException
@@ -109,10 +109,16 @@ def expire(table: Table, retention: Retention, now_ms: int) -> int:
     }
     kept = _kept_ids(metadata, refs.values(), retention, now_ms)
     expired = [one for one in metadata.snapshots if one.snapshot_id not in kept][:EXPIRED_MAX]
-    dropped = [RemoveSnapshotRefUpdate(ref_name=name) for name in metadata.refs if name not in refs]
+    dropped = [
+        RemoveSnapshotRefUpdate.model_validate({"ref-name": name})
+        for name in metadata.refs
+        if name not in refs
+    ]
     if not expired and not dropped:
         return 0
-    removal = RemoveSnapshotsUpdate(snapshot_ids=[one.snapshot_id for one in expired])
+    removal = RemoveSnapshotsUpdate.model_validate(
+        {"snapshot-ids": [one.snapshot_id for one in expired]}
+    )
     table._do_commit((*dropped, removal), _unchanged(table))
     for path in _unused_files(table, expired):
         table.io.delete(path)
@@ -156,10 +162,13 @@ class _NoOtherRefs(ValidatableTableRequirement):
             raise CommitFailedException("a branch or tag was made meanwhile")
 
 
-def _unchanged(table: Table) -> tuple:  # type: ignore[type-arg]
+def _unchanged(table: Table) -> tuple[Any, ...]:
     """Requirements by which a commit fails if branches and tags are no longer what they were."""
     refs = table.metadata.refs
-    same = [AssertRefSnapshotId(ref=name, snapshot_id=refs[name].snapshot_id) for name in refs]
+    same = [
+        AssertRefSnapshotId.model_validate({"ref": name, "snapshot-id": ref.snapshot_id})
+        for name, ref in refs.items()
+    ]
     # The protocol of REST catalogs cannot say "no others".
     is_checked_here = isinstance(table.catalog, MetastoreCatalog)
     no_others = [_NoOtherRefs(names=frozenset(refs))] if is_checked_here else []

@@ -29,9 +29,11 @@ class IcebergSplit(LakeSplit):
 
     Attributes:
         deletes: what says which of its rows are gone.
+        earliest: its lowest value of the column by which files are ordered; 0 if none is known.
     """
 
     deletes: tuple[DeleteFile, ...] = ()
+    earliest: int = 0
 
     def deletions(self, schema: pa.Schema) -> Deletions | None:
         return DeletedRows(self, schema) if self.deletes else None
@@ -61,8 +63,14 @@ def is_first(table: Table, snapshot: Snapshot) -> bool:
     )
 
 
-def files_of(table: Table, snapshot: Snapshot, row_filter: Any) -> list[IcebergSplit]:
-    """All rows of a snapshot that may pass a filter."""
+def files_of(
+    table: Table, snapshot: Snapshot, row_filter: Any, time_id: int | None
+) -> list[IcebergSplit]:
+    """All rows of a snapshot that may pass a filter, in the order in which they were committed.
+
+    Args:
+        time_id: the number of the column of which splits tell their lowest value.
+    """
     from pyiceberg.manifest import DataFileContent
 
     entries = _entries(table, snapshot.manifests(table.io), row_filter)
@@ -73,23 +81,25 @@ def files_of(table: Table, snapshot: Snapshot, row_filter: Any) -> list[IcebergS
             deletes[_place(table, entry.data_file)].append(entry)
     everywhere = deletes.pop(None, [])
     made = []
-    for entry in entries:
+    for entry in sorted(entries, key=lambda one: one.sequence_number or 0):
         file = entry.data_file
         if file.content == DataFileContent.DATA:
             others = [*everywhere, *deletes.get(_place(table, file), ())]
-            made.append(_split(table, file, _applying(entry, others)))
+            made.append(_split(table, file, _applying(entry, others), time_id))
     return made
 
 
-def added_files(table: Table, snapshot: Snapshot, row_filter: Any) -> list[IcebergSplit]:
-    """The rows that came with a snapshot which only adds some."""
+def added_files(
+    table: Table, snapshot: Snapshot, row_filter: Any, time_id: int | None
+) -> list[IcebergSplit]:
+    """The rows that came with a snapshot which only adds some; see `files_of`."""
     from pyiceberg.manifest import ManifestEntryStatus
 
     manifests = [
         one for one in snapshot.manifests(table.io) if one.added_snapshot_id == snapshot.snapshot_id
     ]
     return [
-        _split(table, entry.data_file, ())
+        _split(table, entry.data_file, (), time_id)
         for entry in _entries(table, manifests, row_filter)
         if entry.status == ManifestEntryStatus.ADDED and entry.snapshot_id == snapshot.snapshot_id
     ]
@@ -150,7 +160,9 @@ def _applying(entry: ManifestEntry, deletes: Iterable[ManifestEntry]) -> tuple[D
     )
 
 
-def _split(table: Table, file: DataFile, deletes: tuple[DeleteFile, ...]) -> IcebergSplit:
+def _split(
+    table: Table, file: DataFile, deletes: tuple[DeleteFile, ...], time_id: int | None
+) -> IcebergSplit:
     from pyiceberg.transforms import IdentityTransform
 
     _check_format(table, file)
@@ -162,6 +174,7 @@ def _split(table: Table, file: DataFile, deletes: tuple[DeleteFile, ...]) -> Ice
         for index, one in enumerate(spec.fields)
         if isinstance(one.transform, IdentityTransform) and one.source_id in names
     }
+    bound = b"" if time_id is None else (file.lower_bounds or {}).get(time_id, b"")
     return IcebergSplit(
         file.file_path,
         path=file.file_path,
@@ -169,6 +182,7 @@ def _split(table: Table, file: DataFile, deletes: tuple[DeleteFile, ...]) -> Ice
         constants=constants,
         columns=columns,
         deletes=deletes,
+        earliest=int.from_bytes(bound, "little", signed=True),
     )
 
 

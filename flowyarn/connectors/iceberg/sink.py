@@ -9,15 +9,19 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.config.units import parse_memory_size
 from flowyarn.connectors.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.connectors.files import filesystems as fs
-from flowyarn.connectors.iceberg.catalog import TableLoader
+from flowyarn.connectors.iceberg.catalog import TableLoader, translated
 from flowyarn.connectors.iceberg.committer import IcebergCommitter
-from flowyarn.connectors.iceberg.upserts import UpsertWriter
 from flowyarn.connectors.lake.files import remove_abandoned
-from flowyarn.connectors.lake.writer import LakeWriter, Layout
+from flowyarn.connectors.lake.reader import FIELD_ID
+from flowyarn.connectors.lake.types import missing_columns
+from flowyarn.connectors.lake.upserts import UpsertWriter, keyed
+from flowyarn.connectors.lake.writer import NEW_COLUMNS_TRIES, LakeWriter, Layout
 from flowyarn.errors import (
     ConfigurationError,
+    OutputError,
     OutputTargetError,
 )
+from flowyarn.records.data_types import RowType
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -45,6 +49,7 @@ class IcebergSink(Sink):
         keys: columns of which the table has each combination of values once: a row takes the place
             of an older one, and one that is taken back (see `RowKind`) removes it. The stream has
             to be keyed by them.
+        merged_type: the table gets those of these columns that it lacks, when the job starts.
     """
 
     two_phase = True
@@ -56,10 +61,12 @@ class IcebergSink(Sink):
         loader: TableLoader,
         properties: Mapping[str, str] | None = None,
         keys: Sequence[str] = (),
+        merged_type: RowType | None = None,
     ) -> None:
         self.loader = loader.travelling()
         self.properties = dict(properties or {})
         self.keys = tuple(keys)
+        self.merged_type = merged_type
 
     @staticmethod
     def for_row_data(stream: Any) -> IcebergSink.Builder:
@@ -75,6 +82,7 @@ class IcebergSink(Sink):
             self._properties: dict[str, str] = {}
             self._keys: Sequence[str] = ()
             self._upserts = False
+            self._merged_type: RowType | None = None
 
         def table_loader(self, new_table_loader: TableLoader) -> Any:
             """Say which table."""
@@ -96,6 +104,11 @@ class IcebergSink(Sink):
             self._upserts = enabled
             return self
 
+        def merge_schema(self, row_type: RowType) -> Any:
+            """Give the table those of these columns that it lacks, when the job starts."""
+            self._merged_type = row_type
+            return self
+
         def append(self) -> Any:
             """Add the sink to the stream.
 
@@ -111,13 +124,14 @@ class IcebergSink(Sink):
                     raise ConfigurationError(
                         "equality_field_columns has no effect without upsert", hint="upsert(True)"
                     )
-                return self._stream.sink_to(IcebergSink(self._loader, self._properties))
+                sink = IcebergSink(self._loader, self._properties, (), self._merged_type)
+                return self._stream.sink_to(sink)
             keys = tuple(self._keys) or key_of(self._loader.load())
             if not keys:
                 raise ConfigurationError(
                     f"{self._loader} has no key", hint="equality_field_columns([...]) says it"
                 )
-            sink = IcebergSink(self._loader, self._properties, keys)
+            sink = IcebergSink(self._loader, self._properties, keys, self._merged_type)
             return keyed(self._stream, keys).sink_to(sink)
 
     def check_job(self, configuration: Mapping[str, str]) -> None:
@@ -126,6 +140,8 @@ class IcebergSink(Sink):
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
+        if self.merged_type is not None:
+            _add_columns(self.loader, self.merged_type)
         layout = IcebergLayout(self.loader, self.properties)
         return (
             UpsertWriter(layout, context, self.keys) if self.keys else LakeWriter(layout, context)
@@ -146,10 +162,26 @@ class IcebergSink(Sink):
         logger.info("removed files that nobody commits count=%d table=%s", count, table.name())
 
 
-def keyed(stream: Any, keys: Sequence[str]) -> Any:
-    """A stream whose rows of one key come to one writer, in their order."""
-    names = stream.get_type().get_field_names()
-    return stream.key_by(*[names.index(key) for key in keys])._plain()
+def _add_columns(loader: TableLoader, row_type: RowType) -> None:
+    """Give a table the columns that it lacks.
+
+    Raises:
+        OutputError: the catalog refuses that, or others are faster again and again.
+    """
+    table = loader.load()
+    from pyiceberg.exceptions import CommitFailedException
+
+    with translated(f"adding columns to {loader}", OutputError):
+        for tries_left in reversed(range(NEW_COLUMNS_TRIES)):
+            new = missing_columns(row_type, [one.name for one in table.schema().fields])
+            try:
+                if new:
+                    table.update_schema().union_by_name(new).commit()
+                return
+            except CommitFailedException:
+                if not tries_left:
+                    raise
+                table.refresh()
 
 
 def key_of(table: Table) -> tuple[str, ...]:
@@ -165,6 +197,8 @@ def data_folder(table: Table) -> str:
 
 class IcebergLayout(Layout):
     """Files have all columns, with the numbers by which Iceberg knows them."""
+
+    adds_columns = "'merge-schema' = 'true', or merge_schema(...) of the sink's builder,"
 
     def __init__(self, loader: TableLoader, properties: Mapping[str, str]) -> None:
         table = loader.load()
@@ -211,6 +245,9 @@ class IcebergLayout(Layout):
                 f"{self.name} has format {self._version}, in which no row can be replaced",
                 hint="'format-version' = '2'",
             )
+
+    def column_id(self, name: str) -> int:
+        return int(self.schema.field(name).metadata[FIELD_ID])
 
     def partition_columns(self, rows: pa.RecordBatch) -> Sequence[pa.Array]:
         return [_as_numbers(apply(rows.column(name))) for name, apply in self._transforms]

@@ -3,20 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 from typing import Final
 
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.connectors.iceberg.catalog import OPTIONS, CatalogLoader, TableLoader
 from flowyarn.connectors.iceberg.definitions import create_missing
-from flowyarn.connectors.iceberg.sink import IcebergSink, keyed
-from flowyarn.connectors.iceberg.source import (
-    MONITOR_INTERVAL_MS,
-    IcebergSource,
-    Reading,
-    StreamingStartingStrategy,
-)
-from flowyarn.connectors.lake.filters import joined, predicate
+from flowyarn.connectors.iceberg.history import Reading, StreamingStartingStrategy
+from flowyarn.connectors.iceberg.sink import IcebergSink
+from flowyarn.connectors.iceberg.source import MONITOR_INTERVAL_MS, IcebergSource
+from flowyarn.connectors.lake.filters import FILTER, narrowed
+from flowyarn.connectors.lake.upserts import keyed
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import SqlError
 from flowyarn.formats.table import is_true
@@ -27,11 +23,11 @@ from flowyarn.table.table_descriptor import TableDescriptor
 
 #: Options that name the table and its catalog.
 PLACE: Final = ("catalog-name", "catalog-database", "catalog-table")
-_FILTER: Final = "row-filter"
 #: Options for reading a table's present or earlier state, and for following it.
 _ONCE: Final = ("snapshot-id", "as-of-timestamp", "branch", "tag", "end-snapshot-id")
 _ON: Final = ("monitor-interval", "starting-strategy", "start-snapshot-timestamp")
-_READING: Final = ("streaming", "start-snapshot-id", *_ONCE, *_ON, _FILTER)
+_ORDER: Final = "watermark-column"
+_READING: Final = ("streaming", _ORDER, "start-snapshot-id", *_ONCE, *_ON, FILTER)
 #: Options of writers -> the properties of the table that they replace.
 _WRITING: Final = {
     "target-file-size-bytes": "write.target-file-size-bytes",
@@ -39,11 +35,11 @@ _WRITING: Final = {
     "write-format": "write.format.default",
     "upsert-enabled": "write.upsert.enabled",
 }
-_DISTRIBUTION: Final = "distribution-mode"
+_DISTRIBUTION, _MERGE = "distribution-mode", "merge-schema"
 #: Prefixes of further properties that a table keeps.
 _PROPERTIES: Final = ("format-version", "write.", "read.", "commit.", "history.", "gc.", "engine.")
 #: Options that are no properties of the table.
-NO_PROPERTIES: Final = (*PLACE, *OPTIONS, *_READING, *_WRITING, _DISTRIBUTION)
+NO_PROPERTIES: Final = (*PLACE, *OPTIONS, *_READING, *_WRITING, _DISTRIBUTION, _MERGE)
 
 
 class IcebergTable(Connector):
@@ -72,11 +68,7 @@ class IcebergTable(Connector):
 
     def narrowed(self, table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
         """Leave out files that have no such rows."""
-        text = predicate(conditions, table.schema.read_fields)
-        if not text:
-            return table
-        options = {**table.options, _FILTER: joined(table.options.get(_FILTER), text)}
-        return replace(table, options=options)
+        return narrowed(table, conditions)
 
     def read(
         self,
@@ -88,7 +80,7 @@ class IcebergTable(Connector):
         loader = _loader(table, name)
         create_missing(loader, table)
         fields = DataTypes.ROW(table.schema.physical_fields)
-        source = IcebergSource(loader, fields, reading(table), table.options.get(_FILTER))
+        source = IcebergSource(loader, fields, reading(table), table.options.get(FILTER))
         return env.from_source(source, watermarks, name)
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
@@ -99,7 +91,9 @@ class IcebergTable(Connector):
         by_partition = choice(table, _DISTRIBUTION, ("none", "hash")) == "hash"
         if keys or (by_partition and table.partition_keys):
             rows = keyed(rows, keys or table.partition_keys)
-        return rows.sink_to(IcebergSink(loader, given, keys))
+        fields = DataTypes.ROW(table.schema.written_fields)
+        merged_type = fields if is_true(table.options, _MERGE) else None
+        return rows.sink_to(IcebergSink(loader, given, keys, merged_type))
 
 
 def _upserts(table: TableDescriptor) -> bool:
@@ -148,6 +142,7 @@ def reading(table: TableDescriptor) -> Reading:
             ref=options.get("branch", options.get("tag")),
             start_id=start_id,
             end_id=numbered("end-snapshot-id"),
+            time_column=options.get(_ORDER),
         )
     strategies = StreamingStartingStrategy
     usual = strategies.INCREMENTAL_FROM_LATEST_SNAPSHOT
@@ -167,4 +162,10 @@ def reading(table: TableDescriptor) -> Reading:
     interval_ms = MONITOR_INTERVAL_MS
     if "monitor-interval" in options:
         interval_ms = milliseconds(table, "monitor-interval")
-    return Reading(interval_ms=interval_ms, strategy=strategy, start_id=start_id, start_ms=start_ms)
+    return Reading(
+        interval_ms=interval_ms,
+        strategy=strategy,
+        start_id=start_id,
+        start_ms=start_ms,
+        time_column=options.get(_ORDER),
+    )

@@ -12,7 +12,7 @@ that is in the table, or later.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -47,6 +47,15 @@ class DataFile:
     statistics: dict[str, Any] = field(default_factory=dict)
     layout_id: int = 0
     keys: tuple[int, ...] = ()
+
+
+def commits_of(files: Sequence[DataFile]) -> list[Sequence[DataFile]]:
+    """What is committed at once: all, but for rows that take the place of others. What says that a
+    key is gone counts for older snapshots only."""
+    if not any([one.keys for one in files]):
+        return [files] if files else []
+    ids = sorted({one.checkpoint_id for one in files})
+    return [[one for one in files if one.checkpoint_id == number] for number in ids]
 
 
 def attempt_folder(table_folder: str, context: SinkWriterContext) -> str:

@@ -8,14 +8,27 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import Final
 
 from flowyarn.records.data_types import RowField
 from flowyarn.table.plan.expressions import Apply, Constant, Expression, Reference
+from flowyarn.table.table_descriptor import TableDescriptor
 
+#: The option of a table that has such a text.
+FILTER: Final = "row-filter"
 _MIRRORED: Final = {"=": "=", "<": ">", "<=": ">=", ">": "<", ">=": "<="}
 _WHOLE: Final = ("TINYINT", "SMALLINT", "INT", "BIGINT")
 _TEXTS: Final = ("CHAR", "VARCHAR")
+
+
+def narrowed(table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
+    """A table with conditions in its option `FILTER`: see `Connector.narrowed`."""
+    text, before = predicate(conditions, table.schema.read_fields), table.options.get(FILTER)
+    if not text:
+        return table
+    both = f"({before}) AND {text}" if before else text
+    return replace(table, options={**table.options, FILTER: both})
 
 
 def predicate(conditions: Iterable[Expression], fields: Sequence[RowField]) -> str:
@@ -74,8 +87,3 @@ def _literal(constant: Constant, field: RowField) -> str | None:
         zone = "+00:00" if name == "TIMESTAMP_LTZ" else ""
         return f"'{value.replace(tzinfo=None).isoformat()}{zone}'"
     return None
-
-
-def joined(first: str | None, second: str) -> str:
-    """Both conditions."""
-    return f"({first}) AND {second}" if first else second

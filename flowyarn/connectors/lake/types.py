@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.errors import ProgramError
@@ -44,6 +44,14 @@ def arrow_schema(fields: Iterable[RowField]) -> pa.Schema:
     import pyarrow as pa
 
     return pa.schema([_arrow_field(field.name, field.data_type) for field in fields])
+
+
+def missing_columns(row_type: RowType, there: Collection[str]) -> pa.Schema:
+    """The columns that a table lacks, as it can get them: its older rows have NULL there."""
+    import pyarrow as pa
+
+    new = arrow_schema([one for one in row_type.fields if one.name not in there])
+    return pa.schema([one.with_nullable(True) for one in new])
 
 
 def _arrow_field(name: str, data_type: DataType) -> pa.Field:

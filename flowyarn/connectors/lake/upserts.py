@@ -1,15 +1,14 @@
-"""Writes the latest row of each key to an Iceberg table."""
+"""Writes the latest row of each key to a lake table."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from copy import copy
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common import Row, RowKind
 from flowyarn.connectors.base import SinkWriterContext
 from flowyarn.connectors.files.partitions import distinct_rows
-from flowyarn.connectors.lake.reader import FIELD_ID
 from flowyarn.connectors.lake.writer import LakeWriter, Layout
 from flowyarn.records.batch import RecordBatch
 
@@ -37,9 +36,8 @@ class UpsertWriter(LakeWriter):
     def __init__(self, layout: Layout, context: SinkWriterContext, keys: Sequence[str]) -> None:
         super().__init__(layout, context)
         self._stored = layout.stored
-        fields = [layout.stored.field(key) for key in keys]
         self._keys = layout.stored.empty_table().select(list(keys)).schema
-        self._key_ids = tuple([int(one.metadata[FIELD_ID]) for one in fields])
+        self._key_ids = tuple([layout.column_id(key) for key in keys])
         self._waiting: list[tuple[pa.RecordBatch, np.ndarray]] = []
         self._rows, self._limit = 0, _ROWS_MAX
 
@@ -82,6 +80,12 @@ class UpsertWriter(LakeWriter):
             if not gone.all():
                 self.write_rows(rows.filter(pa.array(~gone)), self._stored)
         super().flush(end_of_input)
+
+
+def keyed(stream: Any, keys: Sequence[str]) -> Any:
+    """A stream whose rows of one key come to one writer, in their order."""
+    names = stream.get_type().get_field_names()
+    return stream.key_by(*[names.index(key) for key in keys])._plain()
 
 
 def _as_new(row: Row) -> Row:

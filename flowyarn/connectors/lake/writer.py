@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 #: The size at which a file is completed, bytes. (Iceberg's default is 512 MiB, which readers split;
 #: Delta's writers aim at 128 MiB.)
 TARGET_BYTES: Final = 128 << 20
+#: How often a writer tries to add columns to a table. All subtasks try at once.
+NEW_COLUMNS_TRIES: Final = 10
 
 
 class Layout(ABC):
@@ -33,6 +35,7 @@ class Layout(ABC):
         folder: where sinks have their folders.
         schema: the columns of the table's rows.
         stored: those that are in files, as Parquet is to have them.
+        adds_columns: the option by which a sink adds columns to the table, for errors.
         layout_id: see `DataFile`.
         codec: how files are compressed, as pyarrow calls it.
         target_bytes: how large files become, about.
@@ -42,9 +45,14 @@ class Layout(ABC):
     folder: str
     schema: pa.Schema
     stored: pa.Schema
+    adds_columns: str
     layout_id: int = 0
     codec: str = "zstd"
     target_bytes: int = TARGET_BYTES
+
+    def column_id(self, name: str) -> int:
+        """The number by which the table knows a column."""
+        return int(self.schema.get_field_index(name))
 
     @abstractmethod
     def partition_columns(self, rows: pa.RecordBatch) -> Sequence[pa.Array]:
@@ -278,4 +286,5 @@ def check_columns(layout: Layout, names: Sequence[str]) -> None:
             if unknown
             else f"{layout.name} needs the column {missing[0]!r}",
             detail=f"the table's columns: {', '.join(there)}\nthe records': {', '.join(names)}",
+            hint=f"{layout.adds_columns} adds it" if unknown else None,
         )

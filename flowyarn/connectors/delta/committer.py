@@ -1,0 +1,111 @@
+"""Commits to a Delta table: a version that names the sink and the checkpoint that it has.
+
+`deltalake` sums the log up, and removes its old part, as the table's properties say.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from flowyarn.connectors.base import Committer
+from flowyarn.connectors.delta import log
+from flowyarn.connectors.delta.upserts import merge
+from flowyarn.connectors.files import filesystems as fs
+from flowyarn.connectors.lake.files import DataFile, commits_of
+from flowyarn.errors import OutputError, OutputTargetError
+from flowyarn.system.clock import SystemClock
+
+if TYPE_CHECKING:
+    from deltalake import CommitProperties, DeltaTable
+
+logger = logging.getLogger(__name__)
+
+#: What makes Delta forget which checkpoints a table has.
+RETENTION: Final = "delta.setTransactionRetentionDuration"
+
+
+class DeltaCommitter(Committer):
+    """Adds files to the log of a table, or merges the changes that are in them."""
+
+    def __init__(self, path: str, table: DeltaTable) -> None:
+        self._path = path
+        self._table = table
+
+    def commit(self, committables: Sequence[DataFile]) -> Sequence[DataFile]:
+        """One version for all new rows; what a conflict prevents is given back."""
+        left: list[DataFile] = []
+        for sink_id in dict.fromkeys([one.sink_id for one in committables]):
+            for files in commits_of([one for one in committables if one.sink_id == sink_id]):
+                if left or not self._commit(sink_id, files):
+                    left += files
+        return left
+
+    def _commit(self, sink_id: str, given: Sequence[DataFile]) -> bool:
+        """Whether files are in the table now; if not, they may be later."""
+        from deltalake.exceptions import CommitFailedError, DeltaProtocolError
+
+        with log.translated("reading", self._path, OutputError):
+            self._table.update_incremental()
+            committed_id = self._table.transaction_version(sink_id) or 0
+        files = [one for one in given if one.checkpoint_id > committed_id]
+        if committed_id == 0 and files:
+            files = self._without_known(files)
+        are_changes = any([one.keys for one in given])
+        try:
+            with log.translated("writing to", self._path, OutputError):
+                if files and are_changes:
+                    merge(self._table, files, _naming(sink_id, files))
+                elif files:
+                    self._add(files, _naming(sink_id, files))
+        except OutputError as error:
+            if isinstance(error.__cause__, DeltaProtocolError):
+                raise OutputTargetError(error.message, detail=error.detail) from error
+            if not isinstance(error.__cause__, CommitFailedError):
+                raise
+            logger.warning("another writer was faster table=%s %s", self._path, error.detail)
+            return False
+        for one in given if are_changes else ():
+            fs.remove(one.path)
+        return True
+
+    def _without_known(self, files: Sequence[DataFile]) -> list[DataFile]:
+        """Files that were not committed; asked where the table may have forgotten its checkpoints.
+
+        A file that is gone was merged, or compacted and then removed by VACUUM.
+        """
+        if RETENTION not in self._table.metadata().configuration:
+            return list(files)
+        known = set(self._table.file_uris())
+        return [one for one in files if one.path not in known and fs.exists(one.path)]
+
+    def _add(self, files: Sequence[DataFile], commit: CommitProperties) -> None:
+        from deltalake.transaction import AddAction, RemoveAction
+
+        keys = self._table.metadata().partition_columns
+        now_ms = SystemClock().now_ms()
+        actions: list[AddAction | RemoveAction] = [
+            AddAction(
+                one.path.removeprefix(self._path).lstrip("/"),
+                one.size,
+                dict(zip(keys, one.partition, strict=True)),
+                now_ms,
+                True,
+                json.dumps(one.statistics),
+            )
+            for one in files
+        ]
+        self._table.create_write_transaction(
+            actions, "append", self._table.schema(), keys, commit_properties=commit
+        )
+
+
+def _naming(sink_id: str, files: Sequence[DataFile]) -> CommitProperties:
+    """What a version says of who has made it, and of the last checkpoint that it has."""
+    from deltalake import CommitProperties, Transaction
+
+    checkpoint_id = max([one.checkpoint_id for one in files])
+    transaction = Transaction(sink_id, checkpoint_id, SystemClock().now_ms())
+    return CommitProperties(app_transactions=[transaction])

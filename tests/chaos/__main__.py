@@ -19,6 +19,7 @@ from tests.chaos.trial import Trial
 def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/chaos", description=__doc__)
     parser.add_argument("--minutes", type=float, default=1, help="how long (default: 1)")
+    parser.add_argument("--faults", type=int, default=0, help="go on until there were so many")
     parser.add_argument("--seed", type=int, default=1, help="of the first trial (default: 1)")
     parser.add_argument("--calm", action="store_true", help="break nothing")
     parser.add_argument("--keep", action="store_true", help="keep logs and output of all trials")
@@ -50,6 +51,8 @@ def main() -> int:
         help="SIGTERM to all processes, and all are started again; or a machine sleeps",
     )
     options = parser.parse_args()
+    if options.faults and options.calm:
+        parser.error("--calm makes no faults")
     end = time.monotonic() + options.minutes * 60
     kind: Callable[..., Trial | DatabaseTrial] = KafkaTrial if options.kafka else Trial
     if options.lake:
@@ -62,7 +65,7 @@ def main() -> int:
         kind = partial(MasterTrial, hadoop=options.hadoop)
     wrong, faults = [], 0
     seed = options.seed
-    while seed == options.seed or time.monotonic() < end:
+    while seed == options.seed or time.monotonic() < end or faults < options.faults:
         trial = kind(seed, calm=options.calm, keep=options.keep)
         if trial.run():
             wrong.append(seed)

@@ -1,10 +1,10 @@
-"""Copies records to an Iceberg table and to a Delta table."""
+"""Copies records to an Iceberg table and to a Delta table, and merges some into another."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from lake_tables import FIELDS, delta, iceberg
+from lake_tables import FIELDS, MERGED_EVERY, delta, iceberg, merged
 from records import Record
 from source import IN_TIME, arguments
 
@@ -25,6 +25,9 @@ def main() -> None:
     rows = env.from_source(source, IN_TIME, "records").map(row, output_type=FIELDS.to_type_info())
     IcebergSink.for_row_data(rows).table_loader(iceberg(folder)).append()
     rows.sink_to(DeltaSink.for_row_data(delta(folder), None, FIELDS).build())
+    # No key comes twice, so the stream need not be keyed.
+    some = rows.filter(lambda one: one["number"] % MERGED_EVERY == 0)
+    some.sink_to(DeltaSink(merged(folder), FIELDS, keys=["number"]))
     env.execute("lake")
 
 

@@ -1,4 +1,4 @@
-"""The tables of a trial: an Iceberg table, whose catalog is an SQLite file, and a Delta table."""
+"""The tables of a trial: an Iceberg table, whose catalog is an SQLite file, and Delta tables."""
 
 from __future__ import annotations
 
@@ -14,6 +14,8 @@ SCHEMA: Final = pa.schema([("key", pa.int64()), ("number", pa.int64()), ("part",
 FIELDS: Final = DataTypes.ROW([DataTypes.FIELD(name, DataTypes.BIGINT()) for name in SCHEMA.names])
 #: The key of rows that do not come from the job.
 OTHERS: Final = -1
+#: Of so many records one goes to the table that is written by MERGE, which is for small changes.
+MERGED_EVERY: Final = 10
 
 
 def iceberg(folder: Path) -> TableLoader:
@@ -29,3 +31,8 @@ def iceberg(folder: Path) -> TableLoader:
 def delta(folder: Path) -> str:
     """The path of the Delta table of a trial."""
     return str(folder / "delta")
+
+
+def merged(folder: Path) -> str:
+    """The path of the Delta table whose key is `number`."""
+    return str(folder / "merged")

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import warnings
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
 from random import Random
@@ -18,15 +18,17 @@ from typing import Final
 
 import pyarrow as pa
 from deltalake import DeltaTable, write_deltalake
-from pyiceberg.exceptions import CommitFailedException
+from pyiceberg.exceptions import CommitFailedException, ValidationException
 from pyiceberg.table import Table
 from pyiceberg.transforms import IdentityTransform
 from sqlalchemy.exc import OperationalError
 from standalone import StandaloneCluster
 
+from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.iceberg.append import known_paths
 from tests.chaos.answers import difference
-from tests.chaos.lake_tables import OTHERS, SCHEMA, delta, iceberg
+from tests.chaos.faults import Faults
+from tests.chaos.lake_tables import MERGED_EVERY, OTHERS, SCHEMA, delta, iceberg, merged
 from tests.chaos.records import records
 from tests.chaos.trial import Trial
 
@@ -36,6 +38,15 @@ _DUCKDB: Final = "1.4.4"
 _EXTENSIONS: Final = ("avro", "delta", "iceberg", "json", "parquet")
 #: Between two things that the other writer does (s).
 _PAUSE_S: Final = (0.1, 2.0)
+#: How long the other writer may take for its last change, and DuckDB to be installed or read (s).
+_PATIENCE_S: Final = 180
+#: The sink expires snapshots, and removes their files, all the time.
+_SHORT_HISTORY: Final = {
+    "history.expire.max-snapshot-age-ms": "3000",
+    "commit.manifest.min-count-to-merge": "5",
+    "write.metadata.delete-after-commit.enabled": "true",
+    "write.metadata.previous-versions-max": "20",
+}
 #: How flowyarn's sinks call their files.
 _OURS: Final = re.compile(r"\d+-\d+\.parquet")
 
@@ -70,13 +81,14 @@ class OtherWriter:
             except BaseException as error:
                 errors.append(error)
 
-        thread = Thread(target=write)
+        thread = Thread(target=write, daemon=True)
         thread.start()
         try:
             yield
         finally:
             self._ended.set()
-            thread.join()
+            thread.join(_PATIENCE_S)
+        assert not thread.is_alive(), "the other writer hangs"
         if errors:
             raise errors[0]
 
@@ -88,7 +100,7 @@ class OtherWriter:
             self.numbers["iceberg"].add(number)
         if self._chance.random() < 0.2:
             DeltaTable(self._delta).optimize.compact()
-        if self._chance.random() < 0.2:
+        if self._chance.random() < 0.05:
             self._done(_expire)
         if self._chance.random() < 0.2 and number in self.numbers["iceberg"]:
             gone = f"key = {OTHERS} AND number = {number}"
@@ -96,28 +108,43 @@ class OtherWriter:
                 self.numbers["iceberg"].remove(number)
 
     def _done(self, change: Callable[[Table], object]) -> bool:
-        """Change the Iceberg table, unless others are faster, or hold the catalog's lock."""
+        """Change the Iceberg table, unless others are faster, lock it, or expire what it reads."""
         try:
             change(self._iceberg.refresh())
-        except (CommitFailedException, OperationalError):
+        except (CommitFailedException, OperationalError, ValidationException, FileNotFoundError):
             return False
         return True
 
 
 def _expire(table: Table) -> None:
     """Forget all snapshots that may go."""
-    table.maintenance.expire_snapshots().older_than(datetime.now()).commit()
+    with suppress(ValueError):  # the sink has expired one of them meanwhile
+        table.maintenance.expire_snapshots().older_than(datetime.now()).commit()
+
+
+class LakeFaults(Faults):
+    """Faults that leave a job the time to commit: each new slot imports pyiceberg for a second."""
+
+    pause_s = (0.5, 5.0)
+
+    def _next_parallelism(self, which: float) -> int:
+        return 1 + int(which * 3)
 
 
 class LakeTrial(Trial):
-    """Copies records to an Iceberg table and a Delta table."""
+    """Copies records to an Iceberg table and two Delta tables, to one of these by MERGE."""
 
-    count = 15_000
-    intervals = ("500 ms", "2 s")
+    parallelism = 2
+    count = 24_000
+    faults_s = (60.0, 120.0)
+    intervals = ("300 ms", "1 s")
 
     def __init__(self, seed: int, **others: bool) -> None:
         super().__init__(seed, **others)
         self._job = "lake_job.py"
+
+    def _faults(self, cluster: StandaloneCluster, spare: str) -> Faults:
+        return LakeFaults(cluster, self._checkpoints, self._chance, self._say, spare)
 
     def _disturb(self, cluster: StandaloneCluster) -> list[str]:
         warnings.simplefilter("ignore", DeprecationWarning)
@@ -126,11 +153,15 @@ class LakeTrial(Trial):
         loader = iceberg(self.folder)
         catalog = loader.catalog.load()
         catalog.create_namespace(loader.database)
-        table = catalog.create_table((loader.database, loader.table), SCHEMA)
+        table = catalog.create_table(
+            (loader.database, loader.table), SCHEMA, properties=_SHORT_HISTORY
+        )
         if is_parted:
             with table.update_spec() as spec:
                 spec.add_field("part", IdentityTransform(), "part")
-        DeltaTable.create(delta(self.folder), SCHEMA, partition_by=["part"] if is_parted else None)
+        parts, often = ["part"] if is_parted else None, {"delta.checkpointInterval": "10"}
+        for path in (delta(self.folder), merged(self.folder)):
+            DeltaTable.create(path, SCHEMA, partition_by=parts, configuration=often)
         self._other = OtherWriter(self.folder, Random(self.seed))
         with self._other.writing():
             wrong = super()._disturb(cluster)
@@ -149,6 +180,15 @@ class LakeTrial(Trial):
             rows = read_by_duckdb(name, place.removeprefix("file://"))
             self._say(f"{name}: {len(rows)} rows, {len(others)} of them by the other writer")
             found += [f"{name}: {one}" for one in difference([*copies, *others], rows)]
+        some = [(key, number) for key, number in copies if number % MERGED_EVERY == 0]
+        rows = read_by_duckdb("delta", merged(self.folder))
+        found += [f"merged: {one}" for one in difference(some, rows)]
+        self._say(
+            f"{table.last_sequence_number} snapshots were made, {len(table.snapshots())} left"
+        )
+        scans = [table.scan(snapshot_id=one.snapshot_id) for one in table.snapshots()]
+        paths = {one.file.file_path for scan in scans for one in scan.plan_files()}
+        found += [f"removed too early: {one}" for one in paths if not fs.exists(one)]
         known = {one.removeprefix("file://") for one in known_paths(table)}
         files = Path(table.location().removeprefix("file://"), "data").rglob("*.parquet")
         ours = {str(one) for one in files if _OURS.fullmatch(one.name)}
@@ -164,13 +204,16 @@ def read_by_duckdb(kind: str, path: str) -> list[tuple[int, int]]:
             *[f"duckdb-ext-{one}~={_DUCKDB}.0" for one in _EXTENSIONS],
         ]
         pip = [sys.executable, "-m", "pip", "install", "-q", "--disable-pip-version-check"]
-        packages.append(f"duckdb=={_DUCKDB}")
-        subprocess.run([*pip, "--upgrade", "--target", home, *packages], check=True)
+        subprocess.run(
+            [*pip, "--upgrade", "--target", home, *packages], check=True, timeout=_PATIENCE_S
+        )
         ready.touch()
     [extension] = home.rglob(f"{kind}.duckdb_extension")
     reader = Path(__file__).parent / "lake_reader.py"
     command = [sys.executable, str(reader), str(extension.parent), f"{kind}_scan", path]
     environ = {**os.environ, "PYTHONPATH": str(home)}
-    done = subprocess.run(command, env=environ, check=True, capture_output=True, text=True)
+    done = subprocess.run(
+        command, env=environ, check=True, capture_output=True, text=True, timeout=_PATIENCE_S
+    )
     lines = [line.split(",") for line in done.stdout.splitlines()]
     return [(int(key), int(number)) for key, number in lines]

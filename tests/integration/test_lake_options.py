@@ -172,3 +172,5 @@ def test_a_query_that_changes_rows_of_delta(tables: TableEnvironment, tmp_path: 
     counts = "SELECT k, COUNT(*) FROM (VALUES ('a'), ('b'), ('a')) AS v (k) GROUP BY k"
     run(f"INSERT INTO t {counts}").wait()
     assert sorted(rows_of(tables, "SELECT * FROM t")) == [("a", 2), ("b", 1), ("c", 8)]
+    with pytest.raises(FlowyarnError, match="no value for k|NULL"):
+        run("INSERT INTO t SELECT NULLIF(k, 'a'), 1 FROM (VALUES ('a')) AS v (k)").wait()

@@ -14,7 +14,7 @@ from flowyarn.connectors.base import Committer
 from flowyarn.connectors.delta import log
 from flowyarn.connectors.delta.upserts import merge
 from flowyarn.connectors.files import filesystems as fs
-from flowyarn.connectors.lake.files import DataFile, commits_of
+from flowyarn.connectors.lake.files import DataFile, commits_of, not_committed
 from flowyarn.errors import OutputError, OutputTargetError
 from flowyarn.system.clock import SystemClock
 
@@ -72,14 +72,10 @@ class DeltaCommitter(Committer):
         return True
 
     def _without_known(self, files: Sequence[DataFile]) -> list[DataFile]:
-        """Files that were not committed; asked where the table may have forgotten its checkpoints.
-
-        A file that is gone was merged, or compacted and then removed by VACUUM.
-        """
+        """Files that were not committed; the table may have forgotten its checkpoints."""
         if RETENTION not in self._table.metadata().configuration:
             return list(files)
-        known = set(self._table.file_uris())
-        return [one for one in files if one.path not in known and fs.exists(one.path)]
+        return not_committed(files, set(self._table.file_uris()))
 
     def _add(self, files: Sequence[DataFile], commit: CommitProperties) -> None:
         from deltalake.transaction import AddAction, RemoveAction

@@ -202,7 +202,13 @@ class _DeltaLayout(Layout):
         _check_writable(table, sink.path)
         self.name = f"the Delta table {sink.path}"
         self.folder = sink.path
-        self.schema = log.arrow_schema(table)
+        # MERGE finds no row by a key that is NULL, and would add one each time.
+        self.schema = pa.schema(
+            [
+                one.with_nullable(one.nullable and one.name not in sink.keys)
+                for one in log.arrow_schema(table)
+            ]
+        )
         self._keys = table.metadata().partition_columns
         if sink.partition_keys and list(sink.partition_keys) != self._keys:
             raise ConfigurationError(

@@ -45,11 +45,10 @@ def merge(table: DeltaTable, files: Sequence[DataFile], commit: CommitProperties
     )
     same = " AND ".join([f"old.{_quoted(name)} = new.{_quoted(name)}" for name in names])
     values = {_quoted(name): f"new.{_quoted(name)}" for name in rows.schema.names}
-    before = table.version()
     merger = table.merge(changes, same, "new", "old", streamed_exec=False, commit_properties=commit)
     merger.when_matched_delete(f"new.{_GONE}").when_matched_update(values)
     merger.when_not_matched_insert(values, f"NOT new.{_GONE}").execute()
-    if table.version() == before:
+    if (table.transaction_version(files[0].sink_id) or 0) < files[0].checkpoint_id:
         # No row has changed, so MERGE has made no version. The checkpoint has to be on record all
         # the same, since its files are removed next.
         parts = table.metadata().partition_columns

@@ -7,9 +7,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from flowyarn.connectors.base import Committer
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.iceberg.catalog import TableLoader, translated
-from flowyarn.connectors.lake.files import DataFile, commits_of
+from flowyarn.connectors.lake.files import DataFile, commits_of, not_committed
 from flowyarn.errors import ClusterUnreachableError, FlowyarnError, OutputError
 from flowyarn.system.clock import SystemClock
 
@@ -74,9 +73,7 @@ class IcebergCommitter(Committer):
                 if one.sink_id == sink_id and one.checkpoint_id > last_id
             ]
             if files and not last_id and append.may_have_forgotten(self._table.metadata):
-                known = append.known_paths(self._table)
-                # A file that is gone was committed, compacted, and has expired.
-                files = [one for one in files if one.path not in known and fs.exists(one.path)]
+                files = not_committed(files, append.known_paths(self._table))
             for part in commits_of(files):
                 if not left and not self._append(sink_id, part) or left:
                     left += part

@@ -12,12 +12,15 @@ that is in the table, or later.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from flowyarn.connectors.base import SinkWriterContext
 from flowyarn.connectors.files import filesystems as fs
+
+logger = logging.getLogger(__name__)
 
 #: The number of digits of an attempt's id in names of files (see `SinkWriterContext.attempt_id`).
 _ATTEMPT_DIGITS = 16
@@ -56,6 +59,24 @@ def commits_of(files: Sequence[DataFile]) -> list[Sequence[DataFile]]:
         return [files] if files else []
     ids = sorted({one.checkpoint_id for one in files})
     return [[one for one in files if one.checkpoint_id == number] for number in ids]
+
+
+def not_committed(files: Sequence[DataFile], known: Collection[str]) -> list[DataFile]:
+    """Which files are left to commit, where a table may have forgotten how far their sink had come.
+
+    Args:
+        files: the sink's.
+        known: the paths of the files that the table has now.
+    """
+    left = []
+    for one in files:
+        if one.path in known:
+            continue
+        if fs.exists(one.path):
+            left.append(one)
+        else:  # merged, or compacted and then removed
+            logger.warning("a file is gone, and counts as committed path=%s", one.path)
+    return left
 
 
 def attempt_folder(table_folder: str, context: SinkWriterContext) -> str:

@@ -22,6 +22,8 @@ USER, STRANGER = "alice", "bob"
 SUPERUSER = "hdfs"
 # Whom the cluster's rules call USER.
 RENAMED = "a.smith"
+# A Hive Metastore beside the cluster: see scripts/services.d/hive-metastore.sh.
+METASTORE = "hive"
 _USERS = (USER, STRANGER, SUPERUSER, RENAMED)
 _PACKAGES = ("krb5-kdc", "krb5-admin-server", "krb5-user")
 # Where Debian has what only administrators run.
@@ -100,9 +102,11 @@ class Realm:
         services = [f"{name}/localhost" for name in (SUPERUSER, "yarn")]
         services += [f"HTTP/{host}" for host in hosts]
         # Who is there already stays as he is.
-        commands = [f"add_principal -randkey {name}" for name in services]
+        metastore = f"{METASTORE}/127.0.0.1"
+        commands = [f"add_principal -randkey {name}" for name in (*services, metastore)]
         commands += [f"add_principal -pw {user} {user}" for user in _USERS]
         keytabs = {self.services: services} | {self.keytab(user): [user] for user in _USERS}
+        keytabs[self.keytab(METASTORE)] = [metastore]
         for path, names in keytabs.items():
             path.unlink(missing_ok=True)
             commands.append(f"ktadd -norandkey -k {path} {' '.join(names)}")

@@ -6,7 +6,7 @@ All processes have keys of one keytab, and one name, `localhost`; web servers go
 from __future__ import annotations
 
 from hadoop_cluster.home import Settings
-from hadoop_cluster.kerberos import REALM, RENAMED, STRANGER, SUPERUSER, USER, Realm
+from hadoop_cluster.kerberos import METASTORE, REALM, RENAMED, STRANGER, SUPERUSER, USER, Realm
 
 # Web pages ask for Kerberos too; or only RPC does, and pages are open, as in many companies.
 WEB, RPC = "web", "rpc"
@@ -16,7 +16,7 @@ _WEB_PRINCIPAL = "*"  # whatever name the keytab has of the server's
 
 def core(realm: Realm, settings: Settings) -> dict[str, object]:
     """Over core-site.xml."""
-    users = (SUPERUSER, _SERVICE, USER, STRANGER)
+    users = (SUPERUSER, _SERVICE, METASTORE, USER, STRANGER)
     found: dict[str, object] = {
         "hadoop.security.authentication": "kerberos",
         "hadoop.security.authorization": "true",
@@ -27,6 +27,9 @@ def core(realm: Realm, settings: Settings) -> dict[str, object]:
         # So that YARN may fetch new tokens for applications that outlive theirs.
         f"hadoop.proxyuser.{_SERVICE}.hosts": "*",
         f"hadoop.proxyuser.{_SERVICE}.groups": "*",
+        # A Metastore makes folders as the user who asks it.
+        f"hadoop.proxyuser.{METASTORE}.hosts": "*",
+        f"hadoop.proxyuser.{METASTORE}.groups": "*",
     }
     if settings.kerberos == WEB:
         prefix = "hadoop.http.authentication"

@@ -5,7 +5,8 @@
 # is said lie in $home/data/warehouse, which everybody on this machine may read and change.
 #
 # HIVE_KERBEROS names the data folder of the service kerberos, when both are started: then it wants a
-# ticket, that of $HIVE_KERBEROS/flow.keytab, say, or a delegation token.
+# ticket, that of $HIVE_KERBEROS/flow.keytab, say, or a delegation token. With core-site.xml and hdfs-site.xml
+# in that folder, tables may lie on that HDFS.
 HIVE_VERSION="${HIVE_VERSION:-3.1.3}"
 lib="$programs/hive-metastore-$HIVE_VERSION"
 krb5=()
@@ -99,7 +100,9 @@ prepare() {
             org.apache.hadoop.hive.metastore.security.MemoryTokenStore
         echo "</configuration>"
     } > "$data/conf/metastore-site.xml"
-    if [ -n "${HIVE_KERBEROS:-}" ]; then
+    if [ -n "${HIVE_KERBEROS:-}" ] && [ -f "$HIVE_KERBEROS/hdfs-site.xml" ]; then
+        cp "$HIVE_KERBEROS"/{core,hdfs}-site.xml "$data/conf"
+    elif [ -n "${HIVE_KERBEROS:-}" ]; then
         {
             echo "<configuration>"
             property hadoop.security.authentication kerberos

@@ -1,0 +1,103 @@
+"""A cluster of one job fills an Iceberg table on a Hadoop with Kerberos, whose Metastore knows it.
+
+The user has a ticket; containers have tokens only, for HDFS and for the Metastore.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+
+import pytest
+from company import JOB_SIZES, Company, application_of, running_company, succeeded
+from hive import MetastoreServer
+from processes import await_condition
+from services import service_folder
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1500)]
+
+#: At twenty a second.
+COUNT = 1_200
+
+FILLING = """
+import sys
+from flowyarn.table import EnvironmentSettings, TableEnvironment
+
+database, folder, count = sys.argv[1:]
+tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
+tables.get_config().set("execution.checkpointing.interval", "2 s")
+run = tables.execute_sql
+run("CREATE CATALOG lake WITH ('type' = 'iceberg', 'catalog-type' = 'hive')")
+run(f"CREATE DATABASE lake.{database} WITH ('location' = '{folder}')")
+run(f'''CREATE TABLE lake.{database}.numbers (id BIGINT, part BIGINT) PARTITIONED BY (part)
+    WITH ('history.expire.max-snapshot-age-ms' = '0')''')
+run(f'''CREATE TABLE numbers (id BIGINT) WITH ('connector' = 'datagen', 'rows-per-second' = '20',
+    'fields.id.kind' = 'sequence', 'fields.id.start' = '1', 'fields.id.end' = '{count}')''')
+run(f"INSERT INTO lake.{database}.numbers SELECT id, MOD(id, 2) FROM numbers").wait()
+"""
+
+# pyiceberg reads the rows; before them stand how many snapshots were made, and how many are left.
+READING = """
+import sys
+from flowyarn.datastream.connectors.iceberg import CatalogLoader
+
+table = CatalogLoader("lake").load_table(sys.argv[1], "numbers")
+ids = table.scan().to_arrow()["id"].to_pylist()
+print(table.last_sequence_number, len(table.snapshots()), *ids)
+"""
+
+
+@pytest.fixture(scope="module")
+def company() -> Iterator[Company]:
+    """With a Metastore, whose `hive-site.xml` Alice has."""
+    with running_company("--kerberos") as made, service_folder() as folder:
+        # The server's account cannot enter the cluster's folders.
+        given = folder / "given"
+        given.mkdir(mode=0o755)
+        names = (
+            *("kerberos/krb5.conf", "kerberos/hive.keytab"),
+            *("conf/core-site.xml", "conf/hdfs-site.xml"),
+        )
+        for name in names:
+            shutil.copyfile(made.home / name, given / name.partition("/")[2])
+        metastore = MetastoreServer("hive-metastore", folder)
+        metastore.use_kerberos(given)
+        metastore.start()
+        try:
+            made.alice.environ["HIVE_CONF_DIR"] = metastore.conf_dir
+            (made.alice.work / "filling.py").write_text(FILLING)
+            (made.alice.work / "reading.py").write_text(READING)
+            yield made
+        finally:
+            metastore.stop()
+
+
+@pytest.mark.parametrize("has_keytab", [False, True])
+def test_a_cluster_of_one_job_fills_an_iceberg_table(has_keytab: bool, company: Company) -> None:
+    """Each row is there once, though the TaskManager is killed."""
+    alice, folder = company.alice, company.new_folder()
+    database = f"d{folder.rpartition('/')[2]}"
+    keytab = ("-D", f"security.kerberos.login.keytab={company.home}/kerberos/alice.keytab")
+    options = ("-m", "yarn-cluster", *JOB_SIZES, *(keytab if has_keytab else ()))
+    with alice.start("flow", "run", *options, "filling.py", database, folder, COUNT) as running:
+        try:
+
+            def has_rows() -> bool:
+                assert running.poll() is None, running.communicate()
+                return len(alice.run("python", "reading.py", database).stdout.split()) > 2
+
+            await_condition(has_rows, 900, pause_s=5)
+            application_id = application_of(succeeded(alice.run("yarn", "application", "-list")))
+            module = "flowyarn_engine.entrypoint.yarn_task_manager"
+            (task_manager,) = company.hadoop.processes(application_id, module)
+            task_manager.kill()
+            _, errors = running.communicate(timeout=400)
+        finally:
+            running.kill()
+    assert running.returncode == 0, errors
+    made, left, *ids = map(int, succeeded(alice.run("python", "reading.py", database)).split())
+    assert sorted(ids) == list(range(1, COUNT + 1))
+    assert left < made, "snapshots have expired"
+    logs = succeeded(alice.flow("logs", "-yid", application_id))
+    assert "job is RESTARTING" in logs
+    assert f"the token for the Hive Metastore is {'new' if has_keytab else 'renewed'}" in logs

@@ -216,6 +216,18 @@ def test_kafka_avro(kafka: KafkaServer, registry: str) -> None:
     assert lines == [f"{sensor}: {temperature:.1f} C" for sensor, _, temperature in SENSORS]
 
 
+@covers("connectors/kafka_to_iceberg.py")
+def test_kafka_to_iceberg(kafka: KafkaServer) -> None:
+    lines = example("connectors/kafka_to_iceberg.py", "--servers", kafka.address)
+    of_sensors = collections.defaultdict(list)
+    for sensor, _, temperature in SENSORS:
+        of_sensors[sensor].append(temperature)
+    assert lines == [
+        f"{sensor}: {len(values)} readings, up to {max(values)}"
+        for sensor, values in sorted(of_sensors.items())
+    ]
+
+
 @covers("connectors/hybrid_source.py")
 def test_hybrid_source(kafka: KafkaServer) -> None:
     forget(kafka, "sensor-lines")

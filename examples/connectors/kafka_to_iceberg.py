@@ -1,0 +1,76 @@
+"""Readings go from Kafka to an Iceberg table, exactly once; then DuckDB queries that table.
+
+Needs a broker, which starts on this machine (with Java and Maven) by
+
+    scripts/services start kafka
+
+and `pip install 'flowyarn[kafka,iceberg]' duckdb`. The catalog is an SQLite file here; on a Hadoop
+cluster it is `'catalog-type' = 'hive'`. Without `scan.bounded.mode` the job never ends.
+"""
+
+import argparse
+import tempfile
+import uuid
+from pathlib import Path
+
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewTopic
+from pyiceberg.catalog import load_catalog
+
+from flowyarn.table import EnvironmentSettings, TableEnvironment
+
+SENSORS = Path(__file__).parent.parent / "data" / "sensor.txt"
+
+
+def main():
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--servers", default="127.0.0.1:19092", help="where the broker is")
+    servers = parser.parse_args().servers
+    topic = f"readings-{uuid.uuid4().hex[:8]}"
+    fill(servers, topic)
+    with tempfile.TemporaryDirectory() as folder:
+        copy(servers, topic, folder)
+        query(folder)
+
+
+def fill(servers, topic):
+    """A new topic, with a message for each line of sensor.txt."""
+    options = {"bootstrap.servers": servers, "log_level": 4}  # warnings, and worse
+    admin = AdminClient(options)
+    admin.create_topics([NewTopic(topic, num_partitions=1)])[topic].result()
+    producer = Producer(options)
+    for line in SENSORS.read_text().split():
+        producer.produce(topic, line)
+    producer.flush()
+
+
+def copy(servers, topic, folder):
+    """The job: each checkpoint adds a snapshot to the table."""
+    tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
+    tables.get_config().set("execution.checkpointing.interval", "1 min")
+    tables.execute_sql(f"""
+        CREATE TABLE messages (sensor STRING, at_ms BIGINT, temperature DOUBLE) WITH (
+            'connector' = 'kafka', 'properties.bootstrap.servers' = '{servers}',
+            'topic' = '{topic}', 'format' = 'csv',
+            'scan.startup.mode' = 'earliest-offset', 'scan.bounded.mode' = 'latest-offset')""")
+    tables.execute_sql(f"""
+        CREATE CATALOG lake WITH ('type' = 'iceberg', 'catalog-type' = 'jdbc',
+            'uri' = 'jdbc:sqlite:{folder}/catalog.db', 'warehouse' = '{folder}')""")
+    tables.execute_sql("CREATE DATABASE lake.plant")
+    tables.execute_sql("""
+        CREATE TABLE lake.plant.readings (sensor STRING, at_ms BIGINT, temperature DOUBLE)
+        PARTITIONED BY (sensor)""")
+    tables.execute_sql("INSERT INTO lake.plant.readings SELECT * FROM messages").wait()
+
+
+def query(folder):
+    """Nothing of flowyarn's: pyiceberg finds the table, DuckDB computes."""
+    catalog = load_catalog("lake", uri=f"sqlite:///{folder}/catalog.db")
+    duckdb = catalog.load_table("plant.readings").scan().to_duckdb("readings")
+    found = duckdb.sql("SELECT sensor, count(*), max(temperature) FROM readings GROUP BY 1")
+    for sensor, count, highest in sorted(found.fetchall()):
+        print(f"{sensor}: {count} readings, up to {highest}")
+
+
+if __name__ == "__main__":
+    main()

@@ -147,14 +147,17 @@ class _MetastoreTables(MetadataFiles):
         Hive 4 compares that itself; older ones only have the lock.
         """
         expected = {"expected_parameter_key": _METADATA, "expected_parameter_value": former}
+        names = table.database, table.name
         try:
-            self._metastore.alter_table(
-                table.database, table.name, table, DO_NOT_UPDATE_STATS="true", **expected
-            )
+            self._metastore.alter_table(*names, table, DO_NOT_UPDATE_STATS="true", **expected)
         except MetastoreError as error:
             if _METADATA in str(error):
                 raise CommitFailedException(str(error)) from error
-            raise
+            if "CLOB" not in str(error):
+                raise
+            # The Metastore's database cannot compare parameters (Derby cannot). No writer can do
+            # without the lock there, so that is enough.
+            self._metastore.alter_table(*names, table, DO_NOT_UPDATE_STATS="true")
 
     def drop_table(self, identifier: Any) -> None:
         database, name = self.identifier_to_database_and_table(identifier, NoSuchTableError)

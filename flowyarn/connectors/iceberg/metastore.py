@@ -27,6 +27,7 @@ from pyiceberg.table import CommitTableResponse, StagedTable, Table
 
 from flowyarn.connectors.hive.types import hive_type
 from flowyarn.connectors.iceberg.append import PROGRESS
+from flowyarn.connectors.iceberg.metadata import MetadataFiles
 from flowyarn.connectors.lake.types import row_fields
 from flowyarn.errors import SqlError
 from flowyarn.hadoop.metastore import (
@@ -66,7 +67,7 @@ def metastore_catalog(
     return _MetastoreTables(name, settings, **properties)
 
 
-class _MetastoreTables(MetastoreCatalog):
+class _MetastoreTables(MetadataFiles):
     def __init__(self, name: str, settings: MetastoreSettings, **properties: str) -> None:
         if settings.warehouse:
             properties = {"warehouse": settings.warehouse, **properties}
@@ -84,12 +85,7 @@ class _MetastoreTables(MetastoreCatalog):
         return self._loaded(known)
 
     def _loaded(self, known: HiveTable) -> Table:
-        location = (known.parameters or {})[_METADATA]
-        metadata = FromInputFile.table_metadata(
-            self._load_file_io(location=location).new_input(location)
-        )
-        files = self._load_file_io(metadata.properties, location)
-        return Table((known.database, known.name), metadata, location, files, self)
+        return self.table_at((known.database, known.name), (known.parameters or {})[_METADATA])
 
     def create_table(self, identifier: Any, schema: Any, *more: Any, **named: Any) -> Table:
         staged = self._create_staged_table(identifier, schema, *more, **named)
@@ -151,14 +147,17 @@ class _MetastoreTables(MetastoreCatalog):
         Hive 4 compares that itself; older ones only have the lock.
         """
         expected = {"expected_parameter_key": _METADATA, "expected_parameter_value": former}
+        names = table.database, table.name
         try:
-            self._metastore.alter_table(
-                table.database, table.name, table, DO_NOT_UPDATE_STATS="true", **expected
-            )
+            self._metastore.alter_table(*names, table, DO_NOT_UPDATE_STATS="true", **expected)
         except MetastoreError as error:
             if _METADATA in str(error):
                 raise CommitFailedException(str(error)) from error
-            raise
+            if "CLOB" not in str(error):
+                raise
+            # The Metastore's database cannot compare parameters (Derby cannot). No writer can do
+            # without the lock there, so that is enough.
+            self._metastore.alter_table(*names, table, DO_NOT_UPDATE_STATS="true")
 
     def drop_table(self, identifier: Any) -> None:
         database, name = self.identifier_to_database_and_table(identifier, NoSuchTableError)

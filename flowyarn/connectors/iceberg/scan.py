@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     import pyarrow as pa
     from pyiceberg.manifest import DataFile, ManifestEntry, ManifestFile
     from pyiceberg.table import Table
+    from pyiceberg.table.metadata import TableMetadata
     from pyiceberg.table.snapshots import Snapshot
 
 
@@ -28,16 +29,48 @@ class IcebergSplit(LakeSplit):
 
     Attributes:
         deletes: what says which of its rows are gone.
+        earliest: its lowest value of the column by which files are ordered; 0 if none is known.
     """
 
     deletes: tuple[DeleteFile, ...] = ()
+    earliest: int = 0
 
     def deletions(self, schema: pa.Schema) -> Deletions | None:
         return DeletedRows(self, schema) if self.deletes else None
 
 
-def files_of(table: Table, snapshot: Snapshot, row_filter: Any) -> list[IcebergSplit]:
-    """All rows of a snapshot that may pass a filter."""
+def ancestors(metadata: TableMetadata, snapshot_id: int) -> list[Snapshot]:
+    """A snapshot and those before it that have not expired, newest first.
+
+    pyiceberg's `ancestors_of` searches all snapshots for each parent.
+    """
+    snapshots: dict[int | None, Snapshot] = {one.snapshot_id: one for one in metadata.snapshots}
+    line = [snapshots[snapshot_id]]
+    while (parent := snapshots.get(line[-1].parent_snapshot_id)) is not None:
+        line.append(parent)
+    return line
+
+
+def is_first(table: Table, snapshot: Snapshot) -> bool:
+    """Whether a table had no rows before a snapshot.
+
+    Its manifests tell: pyiceberg takes the parent's id away when that expires.
+    """
+    return snapshot.parent_snapshot_id is None and all(
+        one.added_snapshot_id == snapshot.snapshot_id
+        and not (one.existing_files_count or one.deleted_files_count)
+        for one in snapshot.manifests(table.io)
+    )
+
+
+def files_of(
+    table: Table, snapshot: Snapshot, row_filter: Any, time_id: int | None
+) -> list[IcebergSplit]:
+    """All rows of a snapshot that may pass a filter, in the order in which they were committed.
+
+    Args:
+        time_id: the number of the column of which splits tell their lowest value.
+    """
     from pyiceberg.manifest import DataFileContent
 
     entries = _entries(table, snapshot.manifests(table.io), row_filter)
@@ -48,23 +81,25 @@ def files_of(table: Table, snapshot: Snapshot, row_filter: Any) -> list[IcebergS
             deletes[_place(table, entry.data_file)].append(entry)
     everywhere = deletes.pop(None, [])
     made = []
-    for entry in entries:
+    for entry in sorted(entries, key=lambda one: one.sequence_number or 0):
         file = entry.data_file
         if file.content == DataFileContent.DATA:
             others = [*everywhere, *deletes.get(_place(table, file), ())]
-            made.append(_split(table, file, _applying(entry, others)))
+            made.append(_split(table, file, _applying(entry, others), time_id))
     return made
 
 
-def added_files(table: Table, snapshot: Snapshot, row_filter: Any) -> list[IcebergSplit]:
-    """The rows that came with a snapshot which only adds some."""
+def added_files(
+    table: Table, snapshot: Snapshot, row_filter: Any, time_id: int | None
+) -> list[IcebergSplit]:
+    """The rows that came with a snapshot which only adds some; see `files_of`."""
     from pyiceberg.manifest import ManifestEntryStatus
 
     manifests = [
         one for one in snapshot.manifests(table.io) if one.added_snapshot_id == snapshot.snapshot_id
     ]
     return [
-        _split(table, entry.data_file, ())
+        _split(table, entry.data_file, (), time_id)
         for entry in _entries(table, manifests, row_filter)
         if entry.status == ManifestEntryStatus.ADDED and entry.snapshot_id == snapshot.snapshot_id
     ]
@@ -125,7 +160,9 @@ def _applying(entry: ManifestEntry, deletes: Iterable[ManifestEntry]) -> tuple[D
     )
 
 
-def _split(table: Table, file: DataFile, deletes: tuple[DeleteFile, ...]) -> IcebergSplit:
+def _split(
+    table: Table, file: DataFile, deletes: tuple[DeleteFile, ...], time_id: int | None
+) -> IcebergSplit:
     from pyiceberg.transforms import IdentityTransform
 
     _check_format(table, file)
@@ -137,6 +174,7 @@ def _split(table: Table, file: DataFile, deletes: tuple[DeleteFile, ...]) -> Ice
         for index, one in enumerate(spec.fields)
         if isinstance(one.transform, IdentityTransform) and one.source_id in names
     }
+    bound = b"" if time_id is None else (file.lower_bounds or {}).get(time_id, b"")
     return IcebergSplit(
         file.file_path,
         path=file.file_path,
@@ -144,6 +182,7 @@ def _split(table: Table, file: DataFile, deletes: tuple[DeleteFile, ...]) -> Ice
         constants=constants,
         columns=columns,
         deletes=deletes,
+        earliest=int.from_bytes(bound, "little", signed=True),
     )
 
 

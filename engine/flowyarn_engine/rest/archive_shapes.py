@@ -10,7 +10,7 @@ from flowyarn_engine.jobmanager.archive import OVERVIEW
 from flowyarn_engine.jobmanager.views import JobView
 from flowyarn_engine.rest import checkpoint_shapes, metrics, shapes
 
-#: As the number of failures to show: all that are remembered.
+#: A limit of failures to show that is so high that all remembered ones are shown.
 _ALL: Final = 1 << 30
 
 

@@ -344,7 +344,8 @@ class CdcEnumerator(SplitEnumerator[Any]):
         """Have the server forget a job with which nobody can go on."""
         mode = self._startup.mode
         if finished:
-            is_over = self._is_through  # if not, the job was stopped with a savepoint
+            # A job that finishes before its source has ended was stopped with a savepoint.
+            is_over = self._is_through
         elif self._has_checkpoint:
             ends = mode is StartupMode.SNAPSHOT or self._database.ends_with_job
             is_over = ends and not checkpoint_kept

@@ -125,7 +125,8 @@ class _FileReader(ParquetReader):
         for number, name in ids.items():
             there[number] = name
         called = self.split.columns
-        if not ids:  # files that were there before the table have names only
+        # A file that was imported into the table has no field ids: its columns go by name.
+        if not ids:
             called = {name: one for name, one in called.items() if isinstance(one, str)}
         return [there.get(called.get(name, name)) for name in self._schema.names]
 

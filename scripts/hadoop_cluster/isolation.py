@@ -11,6 +11,7 @@ import ctypes
 import errno
 import os
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -18,7 +19,8 @@ from hadoop_cluster import account
 
 _CLONE_NEWNS, _CLONE_NEWUSER = 0x00020000, 0x10000000
 _MS_NOSUID, _MS_NODEV, _MS_BIND, _MS_REC, _MS_PRIVATE = 2, 4, 4096, 16384, 1 << 18
-_TEMPORARY = Path("/tmp")
+_MS_MOVE = 8192
+_TEMPORARY, _ETC = Path("/tmp"), Path("/etc")
 # An ordinary user's namespace lets none but its maker in; root needs none.
 _USER_MAPS = {"setgroups": "deny", "uid_map": "{uid} {uid} 1", "gid_map": "{gid} {gid} 1"}
 
@@ -31,7 +33,7 @@ class View:
         hidden: folders that are empty there.
         kept: folders that are there all the same, also below hidden ones.
         temporary: the folder that is its /tmp.
-        files: other content for files that this machine has: file -> where it is.
+        files: other content for files of /etc: file -> where it is.
     """
 
     hidden: tuple[Path, ...]
@@ -53,6 +55,7 @@ class View:
         kept = [(os.open(folder, os.O_PATH | os.O_DIRECTORY), folder) for folder in self.kept]
         temporary = os.open(self.temporary, os.O_PATH | os.O_DIRECTORY)
         files = [(file, os.open(source, os.O_PATH)) for file, source in self.files.items()]
+        _own_etc(mount)
         for folder in self.hidden:
             if folder.is_dir() and not _is_below(folder, _TEMPORARY):
                 mount("none", folder, "tmpfs", _MS_NOSUID | _MS_NODEV)
@@ -86,6 +89,27 @@ def why_not(view: View) -> str:
         reason = answer.read()
     os.waitpid(child, 0)
     return reason
+
+
+def _own_etc(mount: Callable[[str, Path, str, int], None]) -> None:
+    """Put a folder of this namespace's own in the place of /etc, with the same entries.
+
+    A mount on one of the machine's files is lost when that file is replaced, as /etc/passwd is by
+    each package that adds a user. Containers would then run as a user without a name, and fail.
+    """
+    mount("none", _TEMPORARY, "tmpfs", _MS_NOSUID | _MS_NODEV)  # the folder is put together here
+    for entry in _ETC.iterdir():
+        own = _TEMPORARY / entry.name
+        with suppress(FileNotFoundError):  # a package that is being installed has files of a moment
+            if entry.is_symlink():
+                own.symlink_to(entry.readlink())
+                continue
+            if entry.is_dir():
+                own.mkdir()
+            else:
+                own.touch()
+            mount(str(entry), own, "", _MS_BIND | _MS_REC)
+    mount(str(_TEMPORARY), _ETC, "", _MS_MOVE)
 
 
 def _unshare(libc: ctypes.CDLL) -> None:

@@ -213,6 +213,7 @@ def test_containers_see_nothing_of_this_machine(user: User) -> None:
                 )
             ),
             "echo PATH=$PATH HOME=$HOME",
+            "echo etc=$(stat -c %d /etc)",
             "echo FLOW=$(env | grep -c ^FLOW_) VENV=$VIRTUAL_ENV",
         ]
     )
@@ -222,6 +223,9 @@ def test_containers_see_nothing_of_this_machine(user: User) -> None:
     for name in ("checkout", "interpreter", "client", "libraries"):
         assert f"\n{name}=0\n" in f"\n{logs}", logs
     assert "FLOW=0 VENV=\n" in logs
+    # In the machine's own /etc, containers would lose their user when a package adds another.
+    [etc] = re.findall(r"^etc=(\d+)$", logs, re.MULTILINE)
+    assert int(etc) != Path("/etc").stat().st_dev
     (path,) = (line for line in logs.splitlines() if line.startswith("PATH="))
     assert str(Path.home()) not in path
 

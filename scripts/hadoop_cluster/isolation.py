@@ -10,7 +10,7 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -55,7 +55,7 @@ class View:
         kept = [(os.open(folder, os.O_PATH | os.O_DIRECTORY), folder) for folder in self.kept]
         temporary = os.open(self.temporary, os.O_PATH | os.O_DIRECTORY)
         files = [(file, os.open(source, os.O_PATH)) for file, source in self.files.items()]
-        _own_etc(mount)
+        _own_etc(mount, self.files.keys())
         for folder in self.hidden:
             if folder.is_dir() and not _is_below(folder, _TEMPORARY):
                 mount("none", folder, "tmpfs", _MS_NOSUID | _MS_NODEV)
@@ -91,14 +91,19 @@ def why_not(view: View) -> str:
     return reason
 
 
-def _own_etc(mount: Callable[[str, Path, str, int], None]) -> None:
+def _own_etc(mount: Callable[[str, Path, str, int], None], replaced: Collection[Path]) -> None:
     """Put a folder of this namespace's own in the place of /etc, with the same entries.
 
     A mount on one of the machine's files is lost when that file is replaced, as /etc/passwd is by
     each package that adds a user. Containers would then run as a user without a name, and fail.
+
+    Args:
+        replaced: files that are left empty, as places for mounts that last.
     """
     mount("none", _TEMPORARY, "tmpfs", _MS_NOSUID | _MS_NODEV)  # the folder is put together here
-    for entry in _ETC.iterdir():
+    for file in replaced:
+        (_TEMPORARY / file.name).touch()
+    for entry in set(_ETC.iterdir()).difference(replaced):
         own = _TEMPORARY / entry.name
         with suppress(FileNotFoundError):  # a package that is being installed has files of a moment
             if entry.is_symlink():

@@ -44,17 +44,18 @@ def test_a_session_outlives_its_tokens(company: Company) -> None:
     keytab = f"security.kerberos.login.keytab={company.home}/kerberos/alice.keytab"
     # A node has room for one of its TaskManagers: the second is where YARN has to fetch all files.
     lasting = session(alice, 3500, "-D", keytab)
+    short = session(alice, 512, "-n", "1")
     ended_s = time.monotonic() + LIFE_S
-    short = session(alice, 512)
     # 20 numbers a second: it ends when the tokens of the session's start have long ended.
     count = 20 * LIFE_S * 2
     out = company.new_folder()
     with alice.start("flow", "run", "-yid", lasting, "counting.py", out, count) as running:
-        ran = alice.flow("run", "-yid", short, "counting.py", f"{out}-2", count, timeout=400)
+        wait_until(lambda: time.monotonic() > ended_s, "the first tokens end", 2 * LIFE_S)
+        # HDFS asks for a token once a connection, so only a job that begins now is sure to fail.
+        ran = alice.flow("run", "-yid", short, "counting.py", f"{out}-2", 20, timeout=400)
         assert ran.returncode == 1
         assert "this application's token for HDFS has expired" in ran.stderr
         assert "with security.kerberos.login.keytab an application gets new ones" in ran.stderr
-        wait_until(lambda: time.monotonic() > ended_s, "the first tokens end", LIFE_S)
         (lost,) = task_managers(company, lasting)
         lost.kill()
         succeeded(alice.flow("run", "-yid", lasting, "counting.py", f"{out}-3", 20, timeout=400))

@@ -100,12 +100,14 @@ def _own_etc(mount: Callable[[str, Path, str, int], None], replaced: Collection[
     Args:
         replaced: files that are left empty, as places for mounts that last.
     """
-    mount("none", _TEMPORARY, "tmpfs", _MS_NOSUID | _MS_NODEV)  # the folder is put together here
+    # The new /etc is assembled on /tmp, where the old one is still visible, and then moved.
+    mount("none", _TEMPORARY, "tmpfs", _MS_NOSUID | _MS_NODEV)
     for file in replaced:
         (_TEMPORARY / file.name).touch()
     for entry in set(_ETC.iterdir()).difference(replaced):
         own = _TEMPORARY / entry.name
-        with suppress(FileNotFoundError):  # a package that is being installed has files of a moment
+        # An installation that runs meanwhile may remove its temporary files from /etc.
+        with suppress(FileNotFoundError):
             if entry.is_symlink():
                 own.symlink_to(entry.readlink())
                 continue

@@ -37,7 +37,7 @@ class CancellationGuard:
 
     Attributes:
         cancelled: set once, from any thread.
-        inside_s: how long user code has run so far, by the wall's clock.
+        inside_s: the wall-clock time that user code has run so far.
     """
 
     __slots__ = ("_depth", "_entered_s", "_raised_at", "cancelled", "inside_s")

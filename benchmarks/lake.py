@@ -23,13 +23,14 @@ from typing import Any, Final
 import data
 import pyarrow as pa
 import pyarrow.parquet
-from deltalake import DeltaTable, write_deltalake
+from deltalake import write_deltalake
 from measure import spread
 
 from flowyarn.common import WatermarkStrategy
 from flowyarn.common.typeinfo import Types
 from flowyarn.connectors.base import Committer
 from flowyarn.connectors.delta.committer import DeltaCommitter
+from flowyarn.connectors.delta.log import CHECKPOINT_INTERVAL, open_or_create
 from flowyarn.connectors.discard import DiscardingSink
 from flowyarn.connectors.iceberg.committer import IcebergCommitter
 from flowyarn.connectors.lake.files import DataFile
@@ -147,9 +148,9 @@ def new_iceberg(folder: Path, properties: dict[str, str]) -> Committer:
     return IcebergCommitter(iceberg_table(folder, f"t{next(NUMBERS)}", ONE_COLUMN, properties))
 
 
-def new_delta(folder: Path) -> Committer:
+def new_delta(folder: Path, properties: dict[str, str]) -> Committer:
     path = str(folder / f"t{next(NUMBERS)}")
-    return DeltaCommitter(path, DeltaTable.create(path, ONE_COLUMN))
+    return DeltaCommitter(path, open_or_create(path, ONE_COLUMN, (), properties))
 
 
 #: Of a file with one row, as sinks tell them.
@@ -174,7 +175,8 @@ def main() -> None:
             for name, new in (
                 ("Iceberg, all snapshots stay", partial(new_iceberg, folder, SMALL)),
                 ("Iceberg, the last 10 stay", partial(new_iceberg, folder, SMALL | EXPIRING)),
-                ("Delta", partial(new_delta, folder)),
+                ("Delta, summed up after 10", partial(new_delta, folder, {})),
+                ("Delta, after 100", partial(new_delta, folder, {CHECKPOINT_INTERVAL: "100"})),
             ):
                 compare_commits(name, new, folder, options.snapshots)
 

@@ -244,6 +244,11 @@ class WatermarkStrategy:
         )
         return self._with(alignment=alignment)
 
+    @property
+    def makes_watermarks(self) -> bool:
+        """Whether it is another one than `no_watermarks()`. Not in PyFlink."""
+        return self._generator_supplier is not NoWatermarksGenerator
+
     def create_watermark_generator(self) -> WatermarkGenerator:
         """A new generator."""
         return self._generator_supplier()

@@ -136,10 +136,12 @@ class SplitEnumeratorContext(Protocol):
     Attributes:
         parallelism: how many readers there are.
         batch: RuntimeExecutionMode.BATCH: records may come in any order.
+        makes_watermarks: the job has given the source a strategy that does.
     """
 
     parallelism: int
     batch: bool
+    makes_watermarks: bool
     clock: Clock
 
     def registered_readers(self) -> list[int]:
@@ -156,6 +158,14 @@ class SplitEnumeratorContext(Protocol):
 
     def send_event(self, subtask_index: int, event: Any) -> None:
         """Send the reader something of the source's own (picklable)."""
+        ...
+
+    def send_watermark(self, subtask_index: int, timestamp_ms: int) -> None:
+        """Tell a reader that no split which it gets from now on has records as old as that.
+
+        It emits the watermark when the splits that it has are finished. Only for a source that
+        `leads_event_time`.
+        """
         ...
 
     def call_async(
@@ -194,6 +204,13 @@ class SplitEnumerator(ABC, Generic[S]):
 
     def add_reader(self, subtask_index: int) -> None:
         """A reader runs. Enumerators that do not wait for requests assign its splits here."""
+
+    def handle_split_watermark(self, timestamp_ms: int) -> None:
+        """A split was read to its end, and the job's strategy has this watermark for its records.
+
+        Only for a source that `leads_event_time`. After a failure it may be told again.
+        """
+        raise AssertionError(f"{type(self).__name__} expects no watermarks")
 
     def handle_source_event(self, subtask_index: int, event: Any) -> None:
         """A reader sent something of the source's own."""
@@ -348,6 +365,14 @@ class Source(ABC):
     def get_produced_type(self) -> TypeInformation | None:
         """The type of the records, where the source knows it."""
         return None
+
+    def leads_event_time(self, split: Any) -> bool:
+        """Whether a split's watermark is what the enumerator has sent before it, not its records'.
+
+        That is for splits which cover the same times and are read one after the other: no reader
+        knows what is still to come.
+        """
+        return False
 
     def read_again(self, ends: dict[str, Any]) -> Source:
         """The same source for jobs that are only tried out, each with the same records.

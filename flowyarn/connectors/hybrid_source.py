@@ -65,6 +65,9 @@ class HybridSource(Source):
         first, *others = [source.get_produced_type() for source in self.sources]
         return first if all(other == first for other in others) else None
 
+    def leads_event_time(self, split: HybridSplit) -> bool:
+        return self.sources[split.index].leads_event_time(split.split)
+
     def serialize_splits(self, splits: Sequence[HybridSplit]) -> bytes:
         """Each as its own source has it."""
         return pickle.dumps(
@@ -187,6 +190,10 @@ class _Enumerator(SplitEnumerator[HybridSplit]):
         """It is for the current source: readers ask before they say that they have finished."""
         self._enumerator.handle_split_request(subtask_index)
 
+    def handle_split_watermark(self, timestamp_ms: int) -> None:
+        """It is for the current source, as requests are."""
+        self._enumerator.handle_split_watermark(timestamp_ms)
+
     def handle_source_event(self, subtask_index: int, event: Any) -> None:
         """A reader has finished, or says something to the current source."""
         if not isinstance(event, _Finished):
@@ -229,6 +236,7 @@ class _InnerContext:
     def __init__(self, context: SplitEnumeratorContext, index: int) -> None:
         self.parallelism = context.parallelism
         self.batch = context.batch
+        self.makes_watermarks = context.makes_watermarks
         self.clock = context.clock
         self.readers: list[int] = []
         self.closed = False
@@ -236,6 +244,7 @@ class _InnerContext:
         self._index = index
         self.signal_no_more_splits = context.signal_no_more_splits
         self.send_event = context.send_event
+        self.send_watermark = context.send_watermark
 
     def registered_readers(self) -> list[int]:
         return sorted(self.readers)

@@ -1,8 +1,7 @@
-"""What Iceberg and Delta tables do when asked: new columns, files in order or left out, upserts."""
+"""What Iceberg and Delta tables do when asked: new columns, files left out, upserts."""
 
 from __future__ import annotations
 
-import datetime
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -10,14 +9,16 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from deltalake import DeltaTable, QueryBuilder, write_deltalake
-from iceberg import SCHEMA, new_catalog, new_table
+from iceberg import catalog_in, place_of
 from pyarrow import parquet
 
 from flowyarn.common import Row, RowKind
+from flowyarn.connectors.base import Sink
 from flowyarn.connectors.delta.committer import DeltaCommitter
 from flowyarn.connectors.delta.sink import DeltaSink
-from flowyarn.connectors.iceberg.history import Reading, Snapshots
-from flowyarn.connectors.lake.files import DataFile
+from flowyarn.connectors.iceberg.catalog import TableLoader
+from flowyarn.connectors.iceberg.sink import IcebergSink
+from flowyarn.connectors.lake.files import DataFile, Replacement
 from flowyarn.datastream.connectors import DeliveryGuarantee
 from flowyarn.errors import FlowyarnError
 from flowyarn.table import DataTypes, EnvironmentSettings, TableEnvironment
@@ -41,15 +42,6 @@ def rows_of(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
         return [tuple(row) for row in rows]
 
 
-def place_of(kind: str, folder: Path) -> str:
-    """The options of CREATE TABLE that name a table."""
-    options = {"connector": kind, "table-path": str(folder / "orders")}
-    if kind == "iceberg":
-        names = {"catalog-name": "lake", "catalog-database": "sales", "catalog-table": "orders"}
-        options = {"connector": kind, **new_catalog(folder).options, **names}
-    return ", ".join([f"'{key}' = '{value}'" for key, value in options.items()])
-
-
 @pytest.mark.parametrize(
     ("kind", "option"), [("iceberg", "merge-schema"), ("delta", "mergeSchema")]
 )
@@ -67,23 +59,6 @@ def test_columns_are_added_when_asked_for(
     tables.get_config().set("parallelism.default", "1")
     run(f"CREATE TABLE whole (id BIGINT, price DECIMAL(5, 2), l ARRAY<INT>) WITH ({place})")
     assert rows_of(tables, "SELECT * FROM whole") == [(1, None, None), (2, 1.5, [3])]
-
-
-def test_files_of_iceberg_are_read_in_the_order_of_their_times(tmp_path: Path) -> None:
-    loader, years = new_table(new_catalog(tmp_path)), [2024, 1960, 2026, 2025]
-    for year in years:
-        row = {"id": year, "at": datetime.datetime(year, 1, 1)}
-        loader.load().append(pa.Table.from_pylist([row], SCHEMA))
-
-    def read(time_column: str | None) -> list[int]:
-        reading = Reading(time_column=time_column)
-        files = Snapshots(loader, ["id"], reading, None).since(None).files
-        return [parquet.read_table(one.path)["id"][0].as_py() for one in files]
-
-    assert read(None) == years
-    assert read("at") == sorted(years)
-    with pytest.raises(FlowyarnError, match="watermark-column 'name' .* is a string"):
-        read("name")
 
 
 @pytest.mark.parametrize(
@@ -109,6 +84,9 @@ def test_files_of_delta_without_such_rows_are_not_read(
         if number == 1:
             Path(DeltaTable(tmp_path / "orders").file_uris()[0]).unlink()
     assert rows_of(tables, f"SELECT id FROM t WHERE {condition}") == [(2,)]
+    growing = "/*+ OPTIONS('mode' = 'streaming', 'startingVersion' = '0') */"
+    with tables.execute_sql(f"SELECT id FROM t {growing} WHERE {condition}").collect() as rows:
+        assert next(rows)[0] == 2
 
 
 # ------------------------------------------------------------------------------- upserts of Delta
@@ -174,3 +152,95 @@ def test_a_query_that_changes_rows_of_delta(tables: TableEnvironment, tmp_path: 
     assert sorted(rows_of(tables, "SELECT * FROM t")) == [("a", 2), ("b", 1), ("c", 8)]
     with pytest.raises(FlowyarnError, match="no value for k|NULL"):
         run("INSERT INTO t SELECT NULLIF(k, 'a'), 1 FROM (VALUES ('a')) AS v (k)").wait()
+
+
+# ------------------------------------------------------------------------------- INSERT OVERWRITE
+
+
+def found_by_the_library(kind: str, folder: Path) -> list[tuple[Any, ...]]:
+    if kind == "delta":
+        rows = pa.table(
+            QueryBuilder().register("t", DeltaTable(folder / "orders")).execute("SELECT * FROM t")
+        )
+    else:
+        table = catalog_in(folder).load().load_table("sales.orders")
+        rows = table.scan().to_arrow()
+        snapshot = table.current_snapshot()
+        assert snapshot and snapshot.summary and snapshot.summary["total-records"] == str(len(rows))
+    return sorted([(row["id"], row["k"], row["day"].day) for row in rows.to_pylist()])
+
+
+@pytest.mark.parametrize("kind", ["iceberg", "delta"])
+@pytest.mark.parametrize("parallelism", [1, 2, 3])
+def test_overwriting_replaces_the_partitions_that_get_rows_or_are_named(
+    kind: str, parallelism: int, tmp_path: Path
+) -> None:
+    rng, is_divided = Random(parallelism), parallelism > 1
+    tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
+    tables.get_config().set("parallelism.default", str(parallelism))
+    division = "PARTITIONED BY (k, `day`)" if is_divided else ""
+    place = place_of(kind, tmp_path)
+    tables.execute_sql(f"CREATE TABLE t (id INT, k STRING, `day` DATE) {division} WITH ({place})")
+    expected: list[tuple[Any, ...]] = []
+    for step, verb in enumerate(["OVERWRITE", "INTO", "OVERWRITE", "INTO", "OVERWRITE"]):
+        keys = [None, "a", "b c/%=d"]
+        rows = [(step * 10 + one, rng.choice(keys), rng.randint(1, 2)) for one in range(4)]
+        texts = [
+            f"({one}, {f'{k!r}' if k else 'NULL'}, DATE '2024-01-0{day}')" for one, k, day in rows
+        ]
+        tables.execute_sql(f"INSERT {verb} t VALUES {', '.join(texts)}").wait()
+        if verb == "OVERWRITE":
+            written = {row[1:] for row in rows}
+            expected = [row for row in expected if is_divided and row[1:] not in written]
+        expected += rows
+        assert found_by_the_library(kind, tmp_path) == sorted(expected)
+    # The query reads what it replaces.
+    tables.execute_sql("INSERT OVERWRITE t SELECT id + 100, k, `day` FROM t").wait()
+    expected = [(one + 100, k, day) for one, k, day in expected]
+    assert found_by_the_library(kind, tmp_path) == sorted(expected)
+    if is_divided:
+        _, k, day = next(row for row in expected if row[1])
+        named = f"PARTITION (k = '{k}', `day` = DATE '2024-01-0{day}')"
+        tables.execute_sql("INSERT OVERWRITE t SELECT * FROM t WHERE id < 0").wait()
+        tables.execute_sql(f"INSERT OVERWRITE t {named} SELECT id FROM t WHERE id < 0").wait()
+        expected = [row for row in expected if row[1:] != (k, day)]
+    else:
+        tables.execute_sql("INSERT OVERWRITE t SELECT * FROM t WHERE id < 0").wait()
+        expected = []
+    assert found_by_the_library(kind, tmp_path) == sorted(expected)
+
+
+@pytest.mark.parametrize("kind", ["iceberg", "delta"])
+def test_an_overwrite_that_is_committed_again_removes_nothing(kind: str, tmp_path: Path) -> None:
+    """The JobManager dies behind the commit, and others write before the next one repeats it."""
+    tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
+    place = place_of(kind, tmp_path)
+    tables.execute_sql(f"CREATE TABLE t (id INT, k STRING, `day` DATE) WITH ({place})")
+    sink: Sink = DeltaSink(str(tmp_path / "orders"), FIELDS)
+    if kind == "iceberg":
+        sink = IcebergSink(TableLoader(catalog_in(tmp_path), "sales", "orders"))
+    for number, left in ((1, []), (2, [(2, "a", 1)])):
+        tables.execute_sql(f"INSERT INTO t VALUES ({number}, 'a', DATE '2024-01-01')").wait()
+        committer = sink.create_committer()
+        assert committer is not None
+        assert not committer.commit([Replacement("sink", 1, "", 0)])
+        assert found_by_the_library(kind, tmp_path) == left
+
+
+def test_what_cannot_be_overwritten(tables: TableEnvironment, tmp_path: Path) -> None:
+    place = place_of("iceberg", tmp_path)
+    columns = "id INT, k STRING, `day` DATE, PRIMARY KEY (id, k) NOT ENFORCED"
+    create, values = f"CREATE TABLE t ({columns}) WITH ({place})", "VALUES (1, 'a', CURRENT_DATE)"
+    tables.execute_sql(create)
+    with pytest.raises(FlowyarnError, match="overwriting .* needs batch mode"):
+        tables.execute_sql(f"INSERT INTO t /*+ OPTIONS('overwrite-enabled' = 'true') */ {values}")
+    batch = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
+    batch.execute_sql(create)
+    with pytest.raises(FlowyarnError, match="cannot be overwritten by upserts"):
+        batch.execute_sql(f"INSERT OVERWRITE t /*+ OPTIONS('upsert-enabled' = 'true') */ {values}")
+    batch.execute_sql(f"INSERT INTO t /*+ OPTIONS('overwrite-enabled' = 'true') */ {values}").wait()
+    with catalog_in(tmp_path).load().load_table("sales.orders").update_spec() as spec:
+        spec.add_identity("k")
+    with pytest.raises(FlowyarnError, match="files that were divided in another way"):
+        batch.execute_sql(f"INSERT OVERWRITE t {values}").wait()
+    assert len(found_by_the_library("iceberg", tmp_path)) == 1

@@ -29,16 +29,30 @@ TYPE = Types.ROW_NAMED(
 )
 
 
-def new_catalog(folder: Path) -> CatalogLoader:
-    """A catalog in an SQLite file, with the database `sales`."""
+def catalog_in(folder: Path) -> CatalogLoader:
+    """A catalog in an SQLite file."""
     options = {
         "catalog-type": "jdbc",
         "uri": f"jdbc:sqlite:{folder}/catalog.db",
         "warehouse": str(folder / "warehouse"),
     }
-    loader = CatalogLoader("lake", options)
+    return CatalogLoader("lake", options)
+
+
+def new_catalog(folder: Path) -> CatalogLoader:
+    """Such a catalog with the database `sales`."""
+    loader = catalog_in(folder)
     loader.load().create_namespace("sales")
     return loader
+
+
+def place_of(kind: str, folder: Path) -> str:
+    """The options of CREATE TABLE that name a table of a connector: iceberg or delta."""
+    options = {"connector": kind, "table-path": str(folder / "orders")}
+    if kind == "iceberg":
+        names = {"catalog-name": "lake", "catalog-database": "sales", "catalog-table": "orders"}
+        options = {"connector": kind, **new_catalog(folder).options, **names}
+    return ", ".join([f"'{key}' = '{value}'" for key, value in options.items()])
 
 
 def new_table(catalog: CatalogLoader, **properties: str) -> TableLoader:

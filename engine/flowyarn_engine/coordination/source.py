@@ -42,6 +42,7 @@ class SourceCoordinator(OperatorCoordinator):
         self.batch = context.batch
         self.clock: Clock = clock or SystemClock()
         strategy = blob.spec.watermark_strategy
+        self.makes_watermarks = strategy is not None and strategy.makes_watermarks
         self._alignment = None if strategy is None else strategy.alignment
         self._limit_ms = MAX_WATERMARK
 
@@ -75,6 +76,8 @@ class SourceCoordinator(OperatorCoordinator):
         elif kind == events.REACHED:
             member = self.context.operator_id, subtask_index
             self._group.report(member, events.decode_time(body))
+        elif kind == events.SPLIT_WATERMARK:
+            self._running.handle_split_watermark(events.decode_time(body))
         else:
             assert kind == events.SOURCE_EVENT, f"unknown event {kind!r}"
             self._running.handle_source_event(subtask_index, events.decode_custom(body))
@@ -162,6 +165,10 @@ class SourceCoordinator(OperatorCoordinator):
     def send_event(self, subtask_index: int, event: Any) -> None:
         """Send a reader something of the source's own."""
         self.context.send_event(subtask_index, events.encode_custom(event))
+
+    def send_watermark(self, subtask_index: int, timestamp_ms: int) -> None:
+        """Tell a reader how far event time has come for the splits that follow."""
+        self.context.send_event(subtask_index, events.encode_time(events.WATERMARK, timestamp_ms))
 
     def call_async(
         self,

@@ -7,24 +7,28 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import unquote
 
 from flowyarn.connectors.base import Committer
 from flowyarn.connectors.delta import log
 from flowyarn.connectors.delta.upserts import merge
 from flowyarn.connectors.files import filesystems as fs
-from flowyarn.connectors.lake.files import DataFile, commits_of, not_committed
+from flowyarn.connectors.lake.files import DataFile, Replacement, commits_of, not_committed
 from flowyarn.errors import OutputError, OutputTargetError
 from flowyarn.system.clock import SystemClock
 
 if TYPE_CHECKING:
     from deltalake import CommitProperties, DeltaTable
+    from deltalake.transaction import RemoveAction
 
 logger = logging.getLogger(__name__)
 
 #: What makes Delta forget which checkpoints a table has.
 RETENTION: Final = "delta.setTransactionRetentionDuration"
+#: After so many versions `deltalake` sums the log up, if the table does not say it.
+_USUAL_INTERVAL: Final = 100
 
 
 class DeltaCommitter(Committer):
@@ -78,7 +82,8 @@ class DeltaCommitter(Committer):
         return not_committed(files, set(self._table.file_uris()))
 
     def _add(self, files: Sequence[DataFile], commit: CommitProperties) -> None:
-        from deltalake.transaction import AddAction, RemoveAction
+        from deltalake import PostCommitHookProperties
+        from deltalake.transaction import AddAction
 
         keys = self._table.metadata().partition_columns
         now_ms = SystemClock().now_ms()
@@ -92,10 +97,54 @@ class DeltaCommitter(Committer):
                 json.dumps(one.statistics),
             )
             for one in files
+            if not isinstance(one, Replacement)
         ]
+        replaced = {one.partition for one in files if isinstance(one, Replacement)}
+        if replaced:
+            actions += self._removals(replaced, now_ms)
         self._table.create_write_transaction(
-            actions, "append", self._table.schema(), keys, commit_properties=commit
+            actions,
+            "append",
+            self._table.schema(),
+            keys,
+            commit_properties=commit,
+            post_commithook_properties=PostCommitHookProperties(True, self._cleans_log()),
         )
+
+    def _cleans_log(self) -> bool | None:
+        """Whether the next version removes old ones; None: as the table says.
+
+        That lists the whole log, so it is only done when the log is summed up, as Spark does it.
+        """
+        given = self._table.metadata().configuration.get(log.CHECKPOINT_INTERVAL, "")
+        interval = max(int(given), 1) if given.isdecimal() else _USUAL_INTERVAL
+        # `deltalake` sums up behind the last version of an interval, and counts them from 0.
+        return None if (self._table.version() + 2) % interval == 0 else False
+
+    def _removals(self, partitions: Collection[tuple[Any, ...]], now_ms: int) -> list[RemoveAction]:
+        """What takes away all files of partitions.
+
+        Raises:
+            OutputTargetError: rows were deleted within one of the table's files.
+        """
+        import pyarrow as pa
+        from deltalake.transaction import RemoveAction
+
+        if pa.table(self._table.deletion_vectors()).num_rows:
+            # Delta knows such a file by its path and its vector, which a `RemoveAction` lacks.
+            raise OutputTargetError(
+                f"the Delta table {self._path} cannot be overwritten: it has deletion vectors",
+                hint="REORG TABLE ... APPLY (PURGE) of Spark removes them",
+            )
+        keys = self._table.metadata().partition_columns
+        files = pa.table(self._table.get_add_actions(flatten=True))
+        texts = [log.as_texts(files[f"partition.{key}"]).to_pylist() for key in keys]
+        rows = zip(files["path"].to_pylist(), files["size_bytes"].to_pylist(), *texts, strict=True)
+        return [
+            RemoveAction(unquote(path), True, now_ms, size, dict(zip(keys, values, strict=True)))
+            for path, size, *values in rows
+            if tuple(values) in partitions
+        ]
 
 
 def _naming(sink_id: str, files: Sequence[DataFile]) -> CommitProperties:

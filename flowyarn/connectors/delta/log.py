@@ -20,6 +20,11 @@ if TYPE_CHECKING:
 
 #: The name of the folder that makes its parent a Delta table.
 LOG_FOLDER: Final = "_delta_log"
+#: The property that says after how many versions the log is summed up.
+CHECKPOINT_INTERVAL: Final = "delta.checkpointInterval"
+#: Properties of a new table, unless it says otherwise. A commit reads all versions since the last
+#: summary; Spark makes one after 10, and `deltalake` only after 100.
+_NEW: Final = {CHECKPOINT_INTERVAL: "10"}
 
 
 def check_installed() -> None:
@@ -127,7 +132,7 @@ def open_or_create(
                 schema=schema,
                 mode="ignore",
                 partition_by=list(partition_keys),
-                configuration=dict(properties) or None,
+                configuration={**_NEW, **properties},
             )
     return open_table(path)
 
@@ -148,3 +153,14 @@ def physical_names(table: DeltaTable) -> dict[str, str]:
         one["name"]: one["metadata"].get("delta.columnMapping.physicalName", one["name"])
         for one in fields
     }
+
+
+def as_texts(column: pa.Array) -> pa.Array:
+    """Values as Delta's log has them; an empty text is none."""
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    if pa.types.is_timestamp(column.type) and column.type.tz is not None:
+        return pc.strftime(column, "%Y-%m-%dT%H:%M:%SZ")
+    texts = column.cast(pa.string())
+    return pc.if_else(pc.equal(texts, ""), None, texts)

@@ -18,6 +18,7 @@ from flowyarn.connectors.delta import log
 from flowyarn.connectors.delta.committer import RETENTION, DeltaCommitter
 from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.lake.files import remove_abandoned
+from flowyarn.connectors.lake.overwriting import OverwritingWriter, check_overwriting
 from flowyarn.connectors.lake.types import arrow_schema, missing_columns
 from flowyarn.connectors.lake.upserts import UpsertWriter
 from flowyarn.connectors.lake.writer import NEW_COLUMNS_TRIES, LakeWriter, Layout
@@ -54,6 +55,8 @@ class DeltaSink(Sink):
             of an older one, and one that is taken back (see `RowKind`) removes it. The stream has
             to be keyed by them.
         merges_schema: the table gets the columns that it lacks, when the job starts.
+        overwrites: the rows take the place of those of their partitions, in batch mode. It has the
+            values of a partition that is replaced even without rows, or none. None: rows are added.
     """
 
     two_phase = True
@@ -68,6 +71,7 @@ class DeltaSink(Sink):
         properties: Mapping[str, str] | None = None,
         keys: Sequence[str] = (),
         merges_schema: bool = False,
+        overwrites: Mapping[str, Any] | None = None,
     ) -> None:
         self.path = fs.absolute(path).rstrip("/")
         self.row_type = row_type
@@ -75,6 +79,7 @@ class DeltaSink(Sink):
         self.properties = dict(properties or {})
         self.keys = tuple(keys)
         self.merges_schema = merges_schema
+        self.overwrites = overwrites
 
     @staticmethod
     def for_row_data(
@@ -116,6 +121,8 @@ class DeltaSink(Sink):
 
     def check_job(self, configuration: Mapping[str, str]) -> None:
         log.check_installed()
+        if self.overwrites is not None:
+            check_overwriting(f"the Delta table {self.path}", self.keys, configuration)
         types = {one.name: one.data_type for one in self.row_type.fields}
         for key in self.partition_keys:
             if key not in types or types[key].name in _NO_KEYS:
@@ -148,6 +155,8 @@ class DeltaSink(Sink):
         if self.merges_schema:
             self._add_columns()
         layout = _DeltaLayout(self)
+        if self.overwrites is not None:
+            return OverwritingWriter(layout, context, self.overwrites)
         return (
             UpsertWriter(layout, context, self.keys) if self.keys else LakeWriter(layout, context)
         )
@@ -209,18 +218,18 @@ class _DeltaLayout(Layout):
                 for one in log.arrow_schema(table)
             ]
         )
-        self._keys = table.metadata().partition_columns
-        if sink.partition_keys and list(sink.partition_keys) != self._keys:
+        self.partition_keys = table.metadata().partition_columns
+        if sink.partition_keys and list(sink.partition_keys) != self.partition_keys:
             raise ConfigurationError(
-                f"{self.name} is divided by {', '.join(self._keys) or 'no column'}, "
+                f"{self.name} is divided by {', '.join(self.partition_keys) or 'no column'}, "
                 f"not by {', '.join(sink.partition_keys)}"
             )
         if sink.keys:
-            self._keys = []
-        self.stored = pa.schema([one for one in self.schema if one.name not in self._keys])
+            self.partition_keys = []
+        self.stored = pa.schema([one for one in self.schema if one.name not in self.partition_keys])
 
     def partition_columns(self, rows: pa.RecordBatch) -> Sequence[pa.Array]:
-        return [_as_texts(rows.column(key)) for key in self._keys]
+        return [log.as_texts(rows.column(key)) for key in self.partition_keys]
 
     def statistics(self, metadata: Any) -> dict[str, Any]:
         return file_statistics(metadata, self.stored)
@@ -243,17 +252,6 @@ def _check_writable(table: DeltaTable, path: str) -> None:
             f"the Delta table {path} has {rules[0]}, which flowyarn does not follow when it writes",
             hint="write to a table without it, and let Spark copy the rows",
         )
-
-
-def _as_texts(column: pa.Array) -> pa.Array:
-    """Values as Delta's log has them; an empty text is none."""
-    import pyarrow as pa
-    import pyarrow.compute as pc
-
-    if pa.types.is_timestamp(column.type) and column.type.tz is not None:
-        return pc.strftime(column, "%Y-%m-%dT%H:%M:%SZ")
-    texts = column.cast(pa.string())
-    return pc.if_else(pc.equal(texts, ""), None, texts)
 
 
 def file_statistics(metadata: Any, schema: pa.Schema) -> dict[str, Any]:

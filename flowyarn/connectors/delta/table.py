@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Mapping
+from typing import Any, Final
 
-from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.connectors.delta import log
+from flowyarn.connectors.delta.history import Reading
 from flowyarn.connectors.delta.sink import DeltaSink
-from flowyarn.connectors.delta.source import CHECK_INTERVAL_MS, DeltaSource, Reading, table_type
-from flowyarn.connectors.lake.filters import FILTER, narrowed
+from flowyarn.connectors.delta.source import CHECK_INTERVAL_MS, DeltaSource, table_type
+from flowyarn.connectors.lake.filters import FILTER
+from flowyarn.connectors.lake.table import TIME_OPTIONS, LakeTable, time_column
 from flowyarn.connectors.lake.upserts import keyed
-from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
+from flowyarn.datastream import DataStream, DataStreamSink
 from flowyarn.errors import SqlError
 from flowyarn.formats.table import is_true
 from flowyarn.records.data_types import DataTypes
-from flowyarn.table.connectors.base import Accepts, Connector, choice, number
-from flowyarn.table.plan.expressions import Expression
+from flowyarn.table.connectors.base import Accepts, choice, number
 from flowyarn.table.schema import Schema
 from flowyarn.table.sql.nodes import Column
 from flowyarn.table.table_descriptor import TableDescriptor
@@ -30,11 +30,11 @@ _ON: Final = (
 )
 
 
-class DeltaTable(Connector):
+class DeltaTable(LakeTable):
     """New rows, in a version for each checkpoint. Options are those of Delta's own connector."""
 
     name = "delta"
-    options = ("table-path", "mode", *_ONCE, *_ON, FILTER, _MERGE, _UPSERT, "delta.")
+    options = ("table-path", "mode", *_ONCE, *_ON, *TIME_OPTIONS, FILTER, _MERGE, _UPSERT, "delta.")
     required = ("table-path",)
 
     def check(self, table: TableDescriptor) -> None:
@@ -49,30 +49,25 @@ class DeltaTable(Connector):
     def accepts(self, table: TableDescriptor) -> Accepts:
         return Accepts.UPSERTS if is_true(table.options, _UPSERT) else Accepts.INSERTS
 
-    def narrowed(self, table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
-        """Leave out files that have no such rows."""
-        return narrowed(table, conditions)
-
-    def read(
-        self,
-        env: StreamExecutionEnvironment,
-        table: TableDescriptor,
-        name: str,
-        watermarks: WatermarkStrategy | None,
-    ) -> DataStream:
+    def source(self, table: TableDescriptor, name: str) -> DeltaSource:
         fields = DataTypes.ROW(table.schema.physical_fields)
-        source = DeltaSource(
+        return DeltaSource(
             table.options["table-path"], fields, reading(table), table.options.get(FILTER)
         )
-        return env.from_source(source, watermarks, name)
 
-    def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
+    def sink_to(
+        self,
+        rows: DataStream,
+        table: TableDescriptor,
+        name: str,
+        overwrites: Mapping[str, Any] | None,
+    ) -> DataStreamSink:
         properties = {key: one for key, one in table.options.items() if key.startswith("delta.")}
         fields = DataTypes.ROW(table.schema.written_fields)
         path = table.options["table-path"]
         keys = table.schema.primary_key if is_true(table.options, _UPSERT) else ()
         merges = is_true(table.options, _MERGE)
-        sink = DeltaSink(path, fields, table.partition_keys, properties, keys, merges)
+        sink = DeltaSink(path, fields, table.partition_keys, properties, keys, merges, overwrites)
         return (keyed(rows, keys) if keys else rows).sink_to(sink)
 
 
@@ -97,12 +92,13 @@ def reading(table: TableDescriptor) -> Reading:
     elif number_key in options:
         version = number(table, number_key, 0)
     if not goes_on:
-        return Reading(version)
+        return Reading(version, time_column=time_column(table))
     return Reading(
         version,
         number(table, "updateCheckIntervalMillis", CHECK_INTERVAL_MS),
         is_true(options, "ignoreDeletes"),
         is_true(options, "ignoreChanges"),
+        time_column(table),
     )
 
 

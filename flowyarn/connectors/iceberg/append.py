@@ -41,7 +41,8 @@ from pyiceberg.typedef import Record, TableVersion
 from pyiceberg.types import IntegerType, ListType, NestedField, StructType
 from pyiceberg.utils.properties import property_as_bool, property_as_int
 
-from flowyarn.connectors.lake.files import DataFile
+from flowyarn.connectors.lake.files import DataFile, Replacement
+from flowyarn.errors import OutputTargetError
 from flowyarn.system.clock import SystemClock
 
 #: Before the id of a sink: the property that has its last checkpoint, and when that was committed.
@@ -78,10 +79,12 @@ class _Transaction(Transaction):
 
 
 class _Append(_FastAppendFiles):
-    """Files of one sink, up to a checkpoint."""
+    """Files of one sink, up to a checkpoint; they may take the place of others."""
 
     sink_id: str
     checkpoint_id: int
+    replacements: Sequence[Replacement] = ()
+    _removed: Sequence[IcebergFile] = ()
 
     def _validate_concurrency(self) -> None:
         """Called before an append is repeated because another came first: that may be this one."""
@@ -101,9 +104,10 @@ class _Append(_FastAppendFiles):
         and others for files of deletes."""
         files, self._added_data_files = self._added_data_files, []
         try:
-            manifests = self._merged(super()._manifests())
+            manifests = super()._manifests()
         finally:
             self._added_data_files = files
+        manifests = self._replaced(manifests) if self.replacements else self._merged(manifests)
         for spec_id, content in sorted({(one.spec_id, one.content) for one in files}):
             if content == DataFileContent.DATA:
                 new_writer = self.new_manifest_writer(self.spec(spec_id))
@@ -115,6 +119,41 @@ class _Append(_FastAppendFiles):
                         writer.add(self._entry(one))
             manifests.append(writer.to_manifest_file())
         return manifests
+
+    def _replaced(self, manifests: list[ManifestFile]) -> list[ManifestFile]:
+        """Manifests that say which files go. A repeated commit finds those that came meanwhile.
+
+        Files of deletes stay: they count for older rows only.
+
+        Raises:
+            OutputTargetError: a file may have rows of these partitions, and of others.
+        """
+        spec_id = self.replacements[0].layout_id
+        partitions = {Record(*one.partition) for one in self.replacements}
+        is_all = not self.spec(spec_id).fields
+        removed: list[IcebergFile] = []
+        left = []
+        for manifest in manifests:
+            is_data = manifest.content == ManifestContent.DATA
+            entries = self.fetch_manifest_entry(manifest) if is_data else []
+            if entries and not is_all and manifest.partition_spec_id != spec_id:
+                name = ".".join(self._transaction._table.name())
+                raise OutputTargetError(
+                    f"partitions of {name} cannot be replaced: it has files that were divided in "
+                    "another way",
+                    hint="rewrite_data_files of Spark divides them anew",
+                )
+            going = [is_all or one.data_file.partition in partitions for one in entries]
+            if not any(going):
+                left.append(manifest)
+                continue
+            with self.new_manifest_writer(self.spec(manifest.partition_spec_id)) as writer:
+                for entry, goes in zip(entries, going, strict=True):
+                    (writer.delete if goes else writer.existing)(entry)
+                    removed += [entry.data_file] * goes
+            left.append(writer.to_manifest_file())
+        self._removed = removed
+        return left
 
     def _merged(self, manifests: list[ManifestFile]) -> list[ManifestFile]:
         """A manifest in place of many, as Java's writers make it: readers have to open each. Those
@@ -154,6 +193,9 @@ class _Append(_FastAppendFiles):
         for one in self._added_data_files:
             spec = metadata.specs()[one.spec_id]
             totals.add_file(data_file=one, schema=metadata.schema(), partition_spec=spec)
+        for one in self._removed:
+            spec = metadata.specs()[one.spec_id]
+            totals.remove_file(data_file=one, schema=metadata.schema(), partition_spec=spec)
         parent = self._parent_snapshot_id
         before = None if parent is None else metadata.snapshot_by_id(parent)
         return update_snapshot_summaries(
@@ -205,11 +247,15 @@ def append(table: Table, sink_id: str, files: Sequence[DataFile]) -> None:
         "flink.max-committed-checkpoint-id": str(checkpoint_id),
     }
     transaction = _Transaction(table)
-    operation = Operation.OVERWRITE if any([one.keys for one in files]) else Operation.APPEND
+    replacements = [one for one in files if isinstance(one, Replacement)]
+    takes_back = replacements or any([one.keys for one in files])
+    operation = Operation.OVERWRITE if takes_back else Operation.APPEND
     adding = _Append(operation, transaction, table.io, snapshot_properties=properties)
     adding.sink_id, adding.checkpoint_id = sink_id, checkpoint_id
+    adding.replacements = replacements
     for one in files:
-        adding.append_data_file(_described(one))
+        if not isinstance(one, Replacement):
+            adding.append_data_file(_described(one))
     adding.commit()
     key = f"{PROGRESS}{sink_id}"
     idle = _longest_idle(table.metadata, key)

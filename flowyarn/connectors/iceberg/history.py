@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from flowyarn.connectors.iceberg.catalog import TableLoader, translated
 from flowyarn.connectors.iceberg.scan import (
+    Earliest,
     IcebergSplit,
     added_files,
     ancestors,
@@ -16,13 +17,23 @@ from flowyarn.connectors.iceberg.scan import (
     is_first,
 )
 from flowyarn.connectors.lake.source import Growth, TableHistory
+from flowyarn.connectors.lake.time_column import TimeColumn
 from flowyarn.errors import InputError
+from flowyarn.records.batch import NO_TIMESTAMP
 
 if TYPE_CHECKING:
+    from pyiceberg.manifest import DataFile
     from pyiceberg.table import Table
     from pyiceberg.table.snapshots import Snapshot
 
 _KEEP_LONGER: Final = "and keep snapshots for longer: history.expire.max-snapshot-age-ms"
+#: Iceberg's types of times -> what their bounds count.
+_TIME_UNITS: Final = {
+    "timestamp": "MICROSECONDS",
+    "timestamptz": "MICROSECONDS",
+    "timestamp_ns": "NANOSECONDS",
+    "timestamptz_ns": "NANOSECONDS",
+}
 
 
 class StreamingStartingStrategy(Enum):
@@ -54,8 +65,8 @@ class Reading:
             it is read.
         start_ms: the time by which the strategy goes.
         end_id: the last snapshot, if `start_id` is the first, without an interval.
-        time_column: files that are found together are read in the order of their lowest values of
-            this column; None: in the order in which they were committed.
+        time_column: files are read in the order of their lowest values of this column; None: in the
+            order in which they were committed.
     """
 
     snapshot_id: int | None = None
@@ -66,7 +77,7 @@ class Reading:
     start_id: int | None = None
     start_ms: int | None = None
     end_id: int | None = None
-    time_column: str | None = None
+    time_column: TimeColumn | None = None
 
 
 def check_columns(names: Sequence[str], there: Sequence[str], loader: TableLoader) -> None:
@@ -112,7 +123,7 @@ class Snapshots(TableHistory):
 
     def _grown(self, table: Table, seen: int | None) -> Growth:
         reading, now = self._reading, self._chosen(table)
-        time_id = self._time_id(table)
+        earliest = self._earliest(table)
         if now is None:
             return Growth(0, [])
         is_whole = (
@@ -121,29 +132,31 @@ class Snapshots(TableHistory):
             else reading.strategy is StreamingStartingStrategy.TABLE_SCAN_THEN_INCREMENTAL
         )
         if seen is None and is_whole:
-            files = files_of(table, now, self._filter, time_id)
-        else:
-            new = self._after(table, now, seen)
-            files = [file for one in new for file in self._added(table, one, time_id)]
-        return Growth(now.snapshot_id, sorted(files, key=lambda one: one.earliest))
+            return Growth(now.snapshot_id, [files_of(table, now, self._filter, earliest)])
+        new = self._after(table, now, seen)
+        return Growth(now.snapshot_id, [self._added(table, one, earliest) for one in new])
 
-    def _time_id(self, table: Table) -> int | None:
-        """The number of the column by which files are ordered.
+    def _earliest(self, table: Table) -> Earliest:
+        """What tells the earliest times of files.
 
         Raises:
-            InputError: the table has no such column, or it is no time.
+            InputError: the table lacks the column, or it is no time.
         """
-        name = self._reading.time_column
-        if name is None:
-            return None
-        check_columns([name], [one.name for one in table.schema().fields], self._loader)
-        column = table.schema().find_field(name)
-        if str(column.field_type) not in ("timestamp", "timestamptz", "long"):
-            raise InputError(
-                f"the watermark-column {name!r} of {self._loader} is a {column.field_type}",
-                hint="name a column of TIMESTAMP, TIMESTAMP_LTZ or BIGINT",
-            )
-        return column.field_id
+        time = self._reading.time_column
+        if time is None:
+            return lambda file: NO_TIMESTAMP
+        check_columns([time.name], [one.name for one in table.schema().fields], self._loader)
+        column = table.schema().find_field(time.name)
+        kind = str(column.field_type)
+        if kind not in ("long", *_TIME_UNITS):
+            raise time.wrong_type(self._loader, kind)
+        in_ms = TimeColumn(time.name, _TIME_UNITS.get(kind, time.unit)).milliseconds
+
+        def earliest(file: DataFile) -> int:
+            bound = (file.lower_bounds or {}).get(column.field_id)
+            return in_ms(int.from_bytes(bound, "little", signed=True)) if bound else NO_TIMESTAMP
+
+        return earliest
 
     def _chosen(self, table: Table) -> Snapshot | None:
         """The last snapshot that is to be read.
@@ -215,7 +228,7 @@ class Snapshots(TableHistory):
         return 1
 
     def _added(
-        self, table: Table, snapshot: Snapshot, time_id: int | None
+        self, table: Table, snapshot: Snapshot, earliest: Earliest
     ) -> Sequence[IcebergSplit]:
         """The files that came with a snapshot.
 
@@ -226,7 +239,7 @@ class Snapshots(TableHistory):
 
         operation = Operation.APPEND if snapshot.summary is None else snapshot.summary.operation
         if operation == Operation.APPEND:
-            return added_files(table, snapshot, self._filter, time_id)
+            return added_files(table, snapshot, self._filter, earliest)
         if operation == Operation.REPLACE:  # a compaction contains the same rows again
             return ()
         raise InputError(

@@ -29,14 +29,16 @@ class IcebergSplit(LakeSplit):
 
     Attributes:
         deletes: what says which of its rows are gone.
-        earliest: its lowest value of the column by which files are ordered; 0 if none is known.
     """
 
     deletes: tuple[DeleteFile, ...] = ()
-    earliest: int = 0
 
     def deletions(self, schema: pa.Schema) -> Deletions | None:
         return DeletedRows(self, schema) if self.deletes else None
+
+
+#: Gives the earliest time of a file's rows, in ms; NO_TIMESTAMP if it is not known.
+Earliest = Callable[["DataFile"], int]
 
 
 def ancestors(metadata: TableMetadata, snapshot_id: int) -> list[Snapshot]:
@@ -64,13 +66,9 @@ def is_first(table: Table, snapshot: Snapshot) -> bool:
 
 
 def files_of(
-    table: Table, snapshot: Snapshot, row_filter: Any, time_id: int | None
+    table: Table, snapshot: Snapshot, row_filter: Any, earliest: Earliest
 ) -> list[IcebergSplit]:
-    """All rows of a snapshot that may pass a filter, in the order in which they were committed.
-
-    Args:
-        time_id: the number of the column of which splits tell their lowest value.
-    """
+    """All rows of a snapshot that may pass a filter, in the order in which they were committed."""
     from pyiceberg.manifest import DataFileContent
 
     entries = _entries(table, snapshot.manifests(table.io), row_filter)
@@ -85,12 +83,12 @@ def files_of(
         file = entry.data_file
         if file.content == DataFileContent.DATA:
             others = [*everywhere, *deletes.get(_place(table, file), ())]
-            made.append(_split(table, file, _applying(entry, others), time_id))
+            made.append(_split(table, file, _applying(entry, others), earliest))
     return made
 
 
 def added_files(
-    table: Table, snapshot: Snapshot, row_filter: Any, time_id: int | None
+    table: Table, snapshot: Snapshot, row_filter: Any, earliest: Earliest
 ) -> list[IcebergSplit]:
     """The rows that came with a snapshot which only adds some; see `files_of`."""
     from pyiceberg.manifest import ManifestEntryStatus
@@ -99,7 +97,7 @@ def added_files(
         one for one in snapshot.manifests(table.io) if one.added_snapshot_id == snapshot.snapshot_id
     ]
     return [
-        _split(table, entry.data_file, (), time_id)
+        _split(table, entry.data_file, (), earliest)
         for entry in _entries(table, manifests, row_filter)
         if entry.status == ManifestEntryStatus.ADDED and entry.snapshot_id == snapshot.snapshot_id
     ]
@@ -161,7 +159,7 @@ def _applying(entry: ManifestEntry, deletes: Iterable[ManifestEntry]) -> tuple[D
 
 
 def _split(
-    table: Table, file: DataFile, deletes: tuple[DeleteFile, ...], time_id: int | None
+    table: Table, file: DataFile, deletes: tuple[DeleteFile, ...], earliest: Earliest
 ) -> IcebergSplit:
     from pyiceberg.transforms import IdentityTransform
 
@@ -174,7 +172,6 @@ def _split(
         for index, one in enumerate(spec.fields)
         if isinstance(one.transform, IdentityTransform) and one.source_id in names
     }
-    bound = b"" if time_id is None else (file.lower_bounds or {}).get(time_id, b"")
     return IcebergSplit(
         file.file_path,
         path=file.file_path,
@@ -182,7 +179,7 @@ def _split(
         constants=constants,
         columns=columns,
         deletes=deletes,
-        earliest=int.from_bytes(bound, "little", signed=True),
+        earliest_ms=earliest(file),
     )
 
 

@@ -12,6 +12,7 @@ from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.iceberg.catalog import TableLoader, translated
 from flowyarn.connectors.iceberg.committer import IcebergCommitter
 from flowyarn.connectors.lake.files import remove_abandoned
+from flowyarn.connectors.lake.overwriting import OverwritingWriter, check_overwriting
 from flowyarn.connectors.lake.reader import FIELD_ID
 from flowyarn.connectors.lake.types import missing_columns
 from flowyarn.connectors.lake.upserts import UpsertWriter, keyed
@@ -50,6 +51,8 @@ class IcebergSink(Sink):
             of an older one, and one that is taken back (see `RowKind`) removes it. The stream has
             to be keyed by them.
         merged_type: the table gets those of these columns that it lacks, when the job starts.
+        overwrites: the rows take the place of those of their partitions, in batch mode. It has the
+            values of a partition that is replaced even without rows, or none. None: rows are added.
     """
 
     two_phase = True
@@ -62,11 +65,13 @@ class IcebergSink(Sink):
         properties: Mapping[str, str] | None = None,
         keys: Sequence[str] = (),
         merged_type: RowType | None = None,
+        overwrites: Mapping[str, Any] | None = None,
     ) -> None:
         self.loader = loader.travelling()
         self.properties = dict(properties or {})
         self.keys = tuple(keys)
         self.merged_type = merged_type
+        self.overwrites = overwrites
 
     @staticmethod
     def for_row_data(stream: Any) -> IcebergSink.Builder:
@@ -82,6 +87,7 @@ class IcebergSink(Sink):
             self._properties: dict[str, str] = {}
             self._keys: Sequence[str] = ()
             self._upserts = False
+            self._overwrites = False
             self._merged_type: RowType | None = None
 
         def table_loader(self, new_table_loader: TableLoader) -> Any:
@@ -104,6 +110,11 @@ class IcebergSink(Sink):
             self._upserts = enabled
             return self
 
+        def overwrite(self, new_overwrite: bool) -> Any:
+            """Replace the partitions that get rows, or a table that has none; in batch mode."""
+            self._overwrites = new_overwrite
+            return self
+
         def merge_schema(self, row_type: RowType) -> Any:
             """Give the table those of these columns that it lacks, when the job starts."""
             self._merged_type = row_type
@@ -119,23 +130,23 @@ class IcebergSink(Sink):
                 raise ConfigurationError(
                     "the sink does not know its table", hint="table_loader(TableLoader...)"
                 )
-            if not self._upserts:
-                if self._keys:
-                    raise ConfigurationError(
-                        "equality_field_columns has no effect without upsert", hint="upsert(True)"
-                    )
-                sink = IcebergSink(self._loader, self._properties, (), self._merged_type)
-                return self._stream.sink_to(sink)
-            keys = tuple(self._keys) or key_of(self._loader.load())
-            if not keys:
+            keys = tuple(self._keys)
+            if keys and not self._upserts:
+                raise ConfigurationError(
+                    "equality_field_columns has no effect without upsert", hint="upsert(True)"
+                )
+            if self._upserts and not (keys := keys or key_of(self._loader.load())):
                 raise ConfigurationError(
                     f"{self._loader} has no key", hint="equality_field_columns([...]) says it"
                 )
-            sink = IcebergSink(self._loader, self._properties, keys, self._merged_type)
-            return keyed(self._stream, keys).sink_to(sink)
+            overwrites: dict[str, Any] | None = {} if self._overwrites else None
+            sink = IcebergSink(self._loader, self._properties, keys, self._merged_type, overwrites)
+            return (keyed(self._stream, keys) if keys else self._stream).sink_to(sink)
 
     def check_job(self, configuration: Mapping[str, str]) -> None:
         IcebergLayout(self.loader, self.properties).check_keys(self.keys)
+        if self.overwrites is not None:
+            check_overwriting(str(self.loader), self.keys, configuration)
 
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
@@ -143,6 +154,8 @@ class IcebergSink(Sink):
         if self.merged_type is not None:
             _add_columns(self.loader, self.merged_type)
         layout = IcebergLayout(self.loader, self.properties)
+        if self.overwrites is not None:
+            return OverwritingWriter(layout, context, self.overwrites)
         return (
             UpsertWriter(layout, context, self.keys) if self.keys else LakeWriter(layout, context)
         )
@@ -221,6 +234,7 @@ class IcebergLayout(Layout):
         self._plan = compute_statistics_plan(table.schema(), given)
         self._ids = parquet_path_to_id_mapping(table.schema())
         self._transforms = _transforms(table, self.name)
+        self.partition_keys = [name for name, _ in self._transforms]
 
     def check_keys(self, keys: Sequence[str]) -> None:
         """See whether rows can be found by the values of columns.
@@ -234,7 +248,7 @@ class IcebergLayout(Layout):
             raise ConfigurationError(
                 f"{self.name} has no column {missing[0]!r}", detail=f"it has {', '.join(names)}"
             )
-        others = [name for name, _ in self._transforms if name not in keys]
+        others = [name for name in self.partition_keys if name not in keys]
         if keys and others:
             raise ConfigurationError(
                 f"{self.name} is divided by {others[0]}, which is not in the key {', '.join(keys)}",

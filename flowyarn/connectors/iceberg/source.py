@@ -7,15 +7,6 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from flowyarn.common.time import Duration
-from flowyarn.common.typeinfo import TypeInformation
-from flowyarn.connectors.base import (
-    Boundedness,
-    Source,
-    SourceReader,
-    SourceReaderContext,
-    SplitEnumerator,
-    SplitEnumeratorContext,
-)
 from flowyarn.connectors.iceberg.catalog import TableLoader
 from flowyarn.connectors.iceberg.history import (
     Reading,
@@ -23,8 +14,8 @@ from flowyarn.connectors.iceberg.history import (
     StreamingStartingStrategy,
     check_columns,
 )
-from flowyarn.connectors.lake.reader import LakeReader, LakeSplit
-from flowyarn.connectors.lake.source import LakeEnumerator
+from flowyarn.connectors.lake.source import LakeSource, TableHistory
+from flowyarn.connectors.lake.time_column import USUAL_UNIT, TimeColumn
 from flowyarn.connectors.lake.types import row_fields
 from flowyarn.errors import ConfigurationError
 from flowyarn.records.data_types import DataTypes, RowType
@@ -36,7 +27,7 @@ if TYPE_CHECKING:
 MONITOR_INTERVAL_MS: Final = 60_000
 
 
-class IcebergSource(Source):
+class IcebergSource(LakeSource):
     """Reads the rows of an Iceberg table as Rows.
 
     `IcebergSource.for_row_data().table_loader(loader).build()`.
@@ -60,11 +51,13 @@ class IcebergSource(Source):
         row_filter: str | None = None,
     ) -> None:
         self.loader = loader.travelling()
-        self.row_type = row_type or table_type(loader.load())
         self.reading = reading or Reading()
         self.row_filter = row_filter
-        if self.reading.interval_ms is not None:
-            self.boundedness = Boundedness.CONTINUOUS_UNBOUNDED
+        super().__init__(
+            row_type or table_type(loader.load()),
+            self.reading.interval_ms,
+            self.reading.time_column is not None,
+        )
 
     @staticmethod
     def for_row_data() -> IcebergSource.Builder:
@@ -79,6 +72,8 @@ class IcebergSource(Source):
             self._names: Sequence[str] = ()
             self._row_filter: str | None = None
             self._streaming = False
+            self._time_column: str | None = None
+            self._time_unit = USUAL_UNIT
             self._interval_ms = MONITOR_INTERVAL_MS
             self._reading: dict[str, Any] = {}
 
@@ -148,8 +143,18 @@ class IcebergSource(Source):
             return self._set(end_id=new_end_snapshot_id)
 
         def watermark_column(self, column_name: str) -> Self:
-            """Read files in the order of their earliest times in this column."""
-            return self._set(time_column=column_name)
+            """Read files in the order of their earliest times in this column.
+
+            No watermark passes a row of a file that is known. With `no_watermarks()` the source
+            makes them of these times alone.
+            """
+            self._time_column = column_name
+            return self
+
+        def watermark_column_time_unit(self, time_unit: str) -> Self:
+            """What that column counts if it is a BIGINT: MILLISECONDS ...; else MICROSECONDS."""
+            self._time_unit = time_unit
+            return self
 
         def build(self) -> IcebergSource:
             """The source; the table tells its columns.
@@ -168,20 +173,12 @@ class IcebergSource(Source):
                 types = dict(zip(row_type.names, row_type.fields, strict=True))
                 row_type = DataTypes.ROW([types[name] for name in self._names])
             interval_ms = self._interval_ms if self._streaming else None
-            reading = Reading(interval_ms=interval_ms, **self._reading)
+            column = TimeColumn(self._time_column, self._time_unit) if self._time_column else None
+            reading = Reading(interval_ms=interval_ms, time_column=column, **self._reading)
             return IcebergSource(self._loader, row_type, reading, self._row_filter)
 
-    def get_produced_type(self) -> TypeInformation:
-        return self.row_type.to_type_info()
-
-    def create_enumerator(
-        self, context: SplitEnumeratorContext, restored: Any = None
-    ) -> SplitEnumerator[LakeSplit]:
-        history = Snapshots(self.loader, self.row_type.names, self.reading, self.row_filter)
-        return LakeEnumerator(context, history, self.reading.interval_ms, restored)
-
-    def create_reader(self, context: SourceReaderContext) -> SourceReader[LakeSplit]:
-        return LakeReader(context, self.row_type)
+    def history(self) -> TableHistory:
+        return Snapshots(self.loader, self.row_type.names, self.reading, self.row_filter)
 
 
 def table_type(table: Table) -> RowType:

@@ -2,23 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Final
+from collections.abc import Mapping
+from typing import Any, Final
 
-from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.connectors.iceberg.catalog import OPTIONS, CatalogLoader, TableLoader
 from flowyarn.connectors.iceberg.definitions import create_missing
 from flowyarn.connectors.iceberg.history import Reading, StreamingStartingStrategy
 from flowyarn.connectors.iceberg.sink import IcebergSink
 from flowyarn.connectors.iceberg.source import MONITOR_INTERVAL_MS, IcebergSource
-from flowyarn.connectors.lake.filters import FILTER, narrowed
+from flowyarn.connectors.lake.filters import FILTER
+from flowyarn.connectors.lake.table import TIME_OPTIONS, LakeTable, time_column
 from flowyarn.connectors.lake.upserts import keyed
-from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
+from flowyarn.datastream import DataStream, DataStreamSink
 from flowyarn.errors import SqlError
 from flowyarn.formats.table import is_true
 from flowyarn.records.data_types import DataTypes
-from flowyarn.table.connectors.base import Accepts, Connector, choice, milliseconds, number
-from flowyarn.table.plan.expressions import Expression
+from flowyarn.table.connectors.base import Accepts, choice, milliseconds, number
 from flowyarn.table.table_descriptor import TableDescriptor
 
 #: Options that name the table and its catalog.
@@ -26,8 +25,7 @@ PLACE: Final = ("catalog-name", "catalog-database", "catalog-table")
 #: Options for reading a table's present or earlier state, and for following it.
 _ONCE: Final = ("snapshot-id", "as-of-timestamp", "branch", "tag", "end-snapshot-id")
 _ON: Final = ("monitor-interval", "starting-strategy", "start-snapshot-timestamp")
-_ORDER: Final = "watermark-column"
-_READING: Final = ("streaming", _ORDER, "start-snapshot-id", *_ONCE, *_ON, FILTER)
+_READING: Final = ("streaming", *TIME_OPTIONS, "start-snapshot-id", *_ONCE, *_ON, FILTER)
 #: Options of writers -> the properties of the table that they replace.
 _WRITING: Final = {
     "target-file-size-bytes": "write.target-file-size-bytes",
@@ -35,14 +33,14 @@ _WRITING: Final = {
     "write-format": "write.format.default",
     "upsert-enabled": "write.upsert.enabled",
 }
-_DISTRIBUTION, _MERGE = "distribution-mode", "merge-schema"
+_DISTRIBUTION, _MERGE, _OVERWRITE = "distribution-mode", "merge-schema", "overwrite-enabled"
 #: Prefixes of further properties that a table keeps.
 _PROPERTIES: Final = ("format-version", "write.", "read.", "commit.", "history.", "gc.", "engine.")
 #: Options that are no properties of the table.
-NO_PROPERTIES: Final = (*PLACE, *OPTIONS, *_READING, *_WRITING, _DISTRIBUTION, _MERGE)
+NO_PROPERTIES: Final = (*PLACE, *OPTIONS, *_READING, *_WRITING, _DISTRIBUTION, _MERGE, _OVERWRITE)
 
 
-class IcebergTable(Connector):
+class IcebergTable(LakeTable):
     """New rows, in a snapshot for each checkpoint."""
 
     name = "iceberg"
@@ -66,24 +64,21 @@ class IcebergTable(Connector):
     def gives_typed_values(self, table: TableDescriptor) -> bool:
         return True
 
-    def narrowed(self, table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
-        """Leave out files that have no such rows."""
-        return narrowed(table, conditions)
-
-    def read(
-        self,
-        env: StreamExecutionEnvironment,
-        table: TableDescriptor,
-        name: str,
-        watermarks: WatermarkStrategy | None,
-    ) -> DataStream:
+    def source(self, table: TableDescriptor, name: str) -> IcebergSource:
         loader = _loader(table, name)
         create_missing(loader, table)
         fields = DataTypes.ROW(table.schema.physical_fields)
-        source = IcebergSource(loader, fields, reading(table), table.options.get(FILTER))
-        return env.from_source(source, watermarks, name)
+        return IcebergSource(loader, fields, reading(table), table.options.get(FILTER))
 
-    def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
+    def sink_to(
+        self,
+        rows: DataStream,
+        table: TableDescriptor,
+        name: str,
+        overwrites: Mapping[str, Any] | None,
+    ) -> DataStreamSink:
+        if overwrites is None and is_true(table.options, _OVERWRITE):
+            overwrites = {}
         loader = _loader(table, name)
         create_missing(loader, table)
         given = {_WRITING[key]: one for key, one in table.options.items() if key in _WRITING}
@@ -93,7 +88,7 @@ class IcebergTable(Connector):
             rows = keyed(rows, keys or table.partition_keys)
         fields = DataTypes.ROW(table.schema.written_fields)
         merged_type = fields if is_true(table.options, _MERGE) else None
-        return rows.sink_to(IcebergSink(loader, given, keys, merged_type))
+        return rows.sink_to(IcebergSink(loader, given, keys, merged_type, overwrites))
 
 
 def _upserts(table: TableDescriptor) -> bool:
@@ -142,7 +137,7 @@ def reading(table: TableDescriptor) -> Reading:
             ref=options.get("branch", options.get("tag")),
             start_id=start_id,
             end_id=numbered("end-snapshot-id"),
-            time_column=options.get(_ORDER),
+            time_column=time_column(table),
         )
     strategies = StreamingStartingStrategy
     usual = strategies.INCREMENTAL_FROM_LATEST_SNAPSHOT
@@ -167,5 +162,5 @@ def reading(table: TableDescriptor) -> Reading:
         strategy=strategy,
         start_id=start_id,
         start_ms=start_ms,
-        time_column=options.get(_ORDER),
+        time_column=time_column(table),
     )

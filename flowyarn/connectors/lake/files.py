@@ -52,6 +52,11 @@ class DataFile:
     keys: tuple[int, ...] = ()
 
 
+@dataclass(frozen=True)
+class Replacement(DataFile):
+    """Is committed with files, and is none: what the table had in its `partition` goes."""
+
+
 def commits_of(files: Sequence[DataFile]) -> list[Sequence[DataFile]]:
     """What is committed at once: all, but for rows that take the place of others. What says that a
     key is gone counts for older snapshots only."""
@@ -68,15 +73,18 @@ def not_committed(files: Sequence[DataFile], known: Collection[str]) -> list[Dat
         files: the sink's.
         known: the paths of the files that the table has now.
     """
-    left = []
-    for one in files:
+    left: list[DataFile] = []
+    written = [one for one in files if not isinstance(one, Replacement)]
+    for one in written:
         if one.path in known:
             continue
         if fs.exists(one.path):
             left.append(one)
         else:  # merged, or compacted and then removed
             logger.warning("a file is gone, and counts as committed path=%s", one.path)
-    return left
+    if written and not left:
+        return []
+    return [*left, *[one for one in files if isinstance(one, Replacement)]]
 
 
 def attempt_folder(table_folder: str, context: SinkWriterContext) -> str:

@@ -18,6 +18,7 @@ from flowyarn.connectors.lake.types import arrow_schema
 from flowyarn.connectors.source_reader import SourceReaderBase, SplitReader
 from flowyarn.formats.parquet import ParquetColumnarRowInputFormat, ParquetReader
 from flowyarn.records.arrow import cast_column
+from flowyarn.records.batch import NO_TIMESTAMP
 from flowyarn.records.data_types import RowType
 
 if TYPE_CHECKING:
@@ -34,11 +35,15 @@ class LakeSplit(FileSplit):
         columns: what files call columns that they call otherwise: a name, or the number that
             Iceberg has given it.
         kept: which rows are left, as `packed` gives it; empty: all.
+        earliest_ms: no row is older, by the table's `TimeColumn`; NO_TIMESTAMP: any may be.
+        begins_commit: it is the first of the files that came to the table together.
     """
 
     constants: Mapping[str, Any] = field(default_factory=dict)
     columns: Mapping[str, str | int] = field(default_factory=dict)
     kept: bytes = b""
+    earliest_ms: int = NO_TIMESTAMP
+    begins_commit: bool = False
 
     def deletions(self, schema: pa.Schema) -> Deletions | None:
         """What tells which rows are gone of a file with these columns; None: all are there."""

@@ -1,4 +1,14 @@
-"""Finds the files of a lake table: once, or again and again as it grows."""
+"""Finds the files of a lake table, once or again and again as it grows, and leads its event time.
+
+The files of one commit cover the same times: one of each writer and partition. A watermark that
+followed the first would make the rows of the others late. So watermarks come from the enumerator,
+which knows what is left. They never pass what the job's strategy makes of the files that were read,
+and they advance
+
+* between two commits; what the table has at the start counts as one, since compactions mix rows;
+* or, where a `TimeColumn` is known, up to the earliest row of the files that are left. These are
+  read in the order of their earliest rows then.
+"""
 
 from __future__ import annotations
 
@@ -8,9 +18,19 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from flowyarn.connectors.base import SplitEnumerator, SplitEnumeratorContext
+from flowyarn.common.typeinfo import TypeInformation
+from flowyarn.connectors.base import (
+    Boundedness,
+    Source,
+    SourceReader,
+    SourceReaderContext,
+    SplitEnumerator,
+    SplitEnumeratorContext,
+)
 from flowyarn.connectors.files.splits import split_bytes
-from flowyarn.connectors.lake.reader import LakeSplit
+from flowyarn.connectors.lake.reader import LakeReader, LakeSplit
+from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP
+from flowyarn.records.data_types import RowType
 
 
 class Growth(NamedTuple):
@@ -18,11 +38,11 @@ class Growth(NamedTuple):
 
     Attributes:
         seen: how far the table was looked at: plain data, for checkpoints.
-        files: those that are new, whole, in the order in which they came.
+        commits: the files that are new, whole, as they came together and in that order.
     """
 
     seen: Any
-    files: Sequence[LakeSplit]
+    commits: Sequence[Sequence[LakeSplit]]
 
 
 class TableHistory(ABC):
@@ -37,13 +57,58 @@ class TableHistory(ABC):
         """
 
 
+class LakeSource(Source):
+    """Reads the rows of a table as Rows.
+
+    Args:
+        row_type: the columns that are read.
+        interval_ms: how long after one look at the table follows the next; None: look once.
+        by_time: splits tell their earliest times.
+    """
+
+    def __init__(self, row_type: RowType, interval_ms: int | None, by_time: bool) -> None:
+        self.row_type = row_type
+        self._interval_ms = interval_ms
+        self._by_time = by_time
+        if interval_ms is not None:
+            self.boundedness = Boundedness.CONTINUOUS_UNBOUNDED
+
+    @abstractmethod
+    def history(self) -> TableHistory:
+        """What tells an enumerator the table's files."""
+
+    def get_produced_type(self) -> TypeInformation:
+        return self.row_type.to_type_info()
+
+    def leads_event_time(self, split: Any) -> bool:
+        return True
+
+    def create_enumerator(
+        self, context: SplitEnumeratorContext, restored: Any = None
+    ) -> SplitEnumerator[LakeSplit]:
+        return LakeEnumerator(context, self.history(), self._interval_ms, self._by_time, restored)
+
+    def create_reader(self, context: SourceReaderContext) -> SourceReader[LakeSplit]:
+        return LakeReader(context, self.row_type)
+
+
+class _State(NamedTuple):
+    """What a checkpoint has of an enumerator, as a plain tuple."""
+
+    left: Sequence[LakeSplit] = ()
+    seen: Any = None
+    is_complete: bool = False
+    reached_ms: int = NO_TIMESTAMP
+
+
 class LakeEnumerator(SplitEnumerator[LakeSplit]):
-    """Gives the files of a table to readers that ask, in their order.
+    """Gives the files of a table to readers that ask, in their order, and watermarks before them.
 
     Args:
         context: the engine's.
         history: the table's.
-        interval_ms: how long after one look follows the next; None: look once.
+        interval_ms: see `LakeSource`.
+        by_time: see `LakeSource`.
         restored: what `snapshot_state` gave.
     """
 
@@ -52,16 +117,22 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         context: SplitEnumeratorContext,
         history: TableHistory,
         interval_ms: int | None,
+        by_time: bool = False,
         restored: Any = None,
     ) -> None:
         self._context = context
         self._history = history
         self._interval_ms = interval_ms
-        left, seen, is_complete = restored or ((), None, False)
-        self._seen: Any = seen
-        self._complete: bool = is_complete
-        self._left: deque[LakeSplit] = deque(left)
-        self._asking: deque[int] = deque()
+        self._by_time = by_time
+        state = _State(*(restored or ()))
+        self._seen = state.seen
+        self._complete = state.is_complete
+        self._left = deque(state.left)
+        #: How far the files that were read have come; and what of that the others allow.
+        self._reached_ms = state.reached_ms
+        self._watermark_ms = NO_TIMESTAMP
+        #: Readers that wait for a file, in their order -> the last watermark sent to them.
+        self._asking: dict[int, int] = {}
 
     def start(self) -> None:
         if not self._complete:
@@ -75,7 +146,14 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
             raise error
         assert growth is not None
         self._seen = growth.seen
-        self._left.extend(self._cut(growth.files))
+        files = [
+            one if index else replace(one, begins_commit=True)
+            for commit in growth.commits
+            for index, one in enumerate(commit)
+        ]
+        self._left.extend(self._cut(files))
+        if self._by_time and files:
+            self._left = deque(sorted(self._left, key=lambda one: one.earliest_ms))
         self._complete = self._interval_ms is None
         self._serve()
 
@@ -88,17 +166,41 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         return [part for one in files for part in _parts(one, part_bytes)]
 
     def _serve(self) -> None:
-        while self._left and self._asking:
-            self._context.assign_split(self._left.popleft(), self._asking.popleft())
-        while self._complete and self._asking:
-            self._context.signal_no_more_splits(self._asking.popleft())
+        for reader in list(self._asking):
+            if self._advance() > self._asking[reader]:
+                self._asking[reader] = self._watermark_ms
+                self._context.send_watermark(reader, self._watermark_ms)
+            if self._left:
+                del self._asking[reader]
+                self._context.assign_split(self._left.popleft(), reader)
+            elif self._complete:
+                del self._asking[reader]
+                self._context.signal_no_more_splits(reader)
+
+    def _advance(self) -> int:
+        """The watermark that holds for all files which are left, and for those that will come."""
+        if self._context.batch:
+            return NO_TIMESTAMP
+        limit_ms = MAX_WATERMARK
+        if self._left and self._by_time:
+            limit_ms = self._left[0].earliest_ms - 1
+            if not self._context.makes_watermarks:  # then the files' times alone do, as in Flink
+                self._reached_ms = max(self._reached_ms, limit_ms)
+        elif self._left and not self._left[0].begins_commit:
+            limit_ms = NO_TIMESTAMP
+        self._watermark_ms = max(self._watermark_ms, min(self._reached_ms, limit_ms))
+        return self._watermark_ms
 
     def handle_split_request(self, subtask_index: int) -> None:
-        self._asking.append(subtask_index)
+        self._asking[subtask_index] = NO_TIMESTAMP
+        self._serve()
+
+    def handle_split_watermark(self, timestamp_ms: int) -> None:
+        self._reached_ms = max(self._reached_ms, timestamp_ms)
         self._serve()
 
     def snapshot_state(self, checkpoint_id: int) -> Any:
-        return list(self._left), self._seen, self._complete
+        return tuple(_State(list(self._left), self._seen, self._complete, self._reached_ms))
 
 
 def _parts(split: LakeSplit, part_bytes: int) -> list[LakeSplit]:

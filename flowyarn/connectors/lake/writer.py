@@ -35,6 +35,7 @@ class Layout(ABC):
         folder: where sinks have their folders.
         schema: the columns of the table's rows.
         stored: those that are in files, as Parquet is to have them.
+        partition_keys: those from which `partition_columns` are made.
         adds_columns: the option by which a sink adds columns to the table, for errors.
         layout_id: see `DataFile`.
         codec: how files are compressed, as pyarrow calls it.
@@ -45,6 +46,7 @@ class Layout(ABC):
     folder: str
     schema: pa.Schema
     stored: pa.Schema
+    partition_keys: Sequence[str]
     adds_columns: str
     layout_id: int = 0
     codec: str = "zstd"
@@ -242,15 +244,18 @@ class LakeWriter(SinkWriter):
         for kind in list(self._open):
             self._finish(kind)
 
-    def prepare_commit(self) -> list[Any]:
-        closed, self._closed = self._closed, []
+    def _checkpoint_id(self) -> int:
+        """The checkpoint to which files belong that are finished now."""
         # Without checkpoints the context keeps the number of the last savepoint, or 0, so this one
         # counts itself.
-        checkpoint_id = max(self._context.checkpoint_id, self._after + 1)
+        return max(self._context.checkpoint_id, self._after + 1)
+
+    def prepare_commit(self) -> list[Any]:
+        closed, self._closed = self._closed, []
         return [
             DataFile(
                 self._context.sink_id,
-                checkpoint_id,
+                self._checkpoint_id(),
                 file.path,
                 file.size,
                 kind.partition,

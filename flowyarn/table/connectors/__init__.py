@@ -95,6 +95,11 @@ def gives_typed_values(table: TableDescriptor) -> bool:
     return _connector(table.connector).gives_typed_values(table)
 
 
+def has_watermarks(table: TableDescriptor) -> bool:
+    """Whether a table's source makes watermarks of its own."""
+    return _connector(table.connector).has_watermarks(table)
+
+
 def narrowed(table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
     """A table, perhaps without rows for which a condition is not true."""
     return _connector(table.connector).narrowed(table, conditions)

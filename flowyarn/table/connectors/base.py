@@ -122,6 +122,10 @@ class Connector:
         """Whether decimal numbers that are read have as many digits as their type."""
         return table.options.get("format") in _TYPED_FORMATS
 
+    def has_watermarks(self, table: TableDescriptor) -> bool:
+        """Whether its source makes watermarks without a strategy, for `SOURCE_WATERMARK()`."""
+        return False
+
     def narrowed(self, table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
         """The table with options by which fewer rows are read.
 
@@ -188,5 +192,5 @@ class Connector:
         """
         raise SqlError(
             f"the table {name!r} cannot be overwritten: {self.name} only adds rows",
-            hint="INSERT OVERWRITE is for tables of filesystem",
+            hint="INSERT OVERWRITE is for tables of filesystem, hive, iceberg and delta",
         )

@@ -37,11 +37,12 @@ def table_relation(
         keys = tuple([scan.names.index(one) for one in table.schema.primary_key])
         scan = Latest(scan, keys)
     schema, idle_timeout = table.schema, table.options.get(IDLE_TIMEOUT)
-    if schema.watermark is not None and _is_of_source(schema.watermark):
+    watermark = schema.watermark
+    if watermark and _is_of_source(watermark) and not connectors.has_watermarks(table):
         raise text.error(
             f"the connector {table.connector} has no watermarks of its own",
-            schema.watermark.position,
-            f"{schema.watermark.column} - INTERVAL '5' SECOND",
+            watermark.position,
+            f"{watermark.column} - INTERVAL '5' SECOND",
         )
     return with_schema(
         scan,

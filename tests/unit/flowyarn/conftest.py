@@ -25,7 +25,9 @@ class EnumeratorContext:
     def __init__(self, parallelism=1, batch=False):
         self.parallelism = parallelism
         self.batch = batch
+        self.makes_watermarks = True
         self.clock = ManualClock()
+        self.watermarks = []
         self.assigned = []
         self.ended = []
         self.pending = deque()
@@ -35,6 +37,9 @@ class EnumeratorContext:
 
     def assign_split(self, split, subtask_index):
         self.assigned.append((subtask_index, split))
+
+    def send_watermark(self, subtask_index, timestamp_ms):
+        self.watermarks.append((subtask_index, timestamp_ms))
 
     def signal_no_more_splits(self, subtask_index):
         self.ended.append(subtask_index)

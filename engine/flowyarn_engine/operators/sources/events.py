@@ -19,6 +19,10 @@ NO_MORE_SPLITS: Final = b"N"
 REACHED: Final = b"W"
 #: Coordinator to reader: limits how far event time may go, as made by `encode_time`.
 LIMIT: Final = b"L"
+#: Reader to coordinator: the watermark of a split that has ended, as made by `encode_time`.
+SPLIT_WATERMARK: Final = b"F"
+#: Coordinator to reader: a watermark for the splits that follow, as made by `encode_time`.
+WATERMARK: Final = b"M"
 #: Either way: carries an event of the source's own, pickled.
 SOURCE_EVENT: Final = b"E"
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.connectors.base import InputStatus, Source, SourceReader
 from flowyarn.datastream.operator_specs import SourceSpec
+from flowyarn.records.batch import NO_TIMESTAMP
 from flowyarn.system.clock import Clock
 from flowyarn_engine.operators.chain_node import ChainOutput
 from flowyarn_engine.operators.functions.called_functions import CalledFunctions
@@ -120,7 +121,7 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         splits = self._source.deserialize_splits(data)
         if self._watermarks is not None:
             for split in splits:
-                self._watermarks.added(split.split_id)
+                self._watermarks.added(split.split_id, is_led=self._source.leads_event_time(split))
         reader.add_splits(splits)
 
     def _open_watermarks(self) -> None:
@@ -185,7 +186,9 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         if self._watermarks is not None:
             if polled.finished:
                 with self.context.user_code():
-                    self._watermarks.finished(polled.split_id)
+                    reached_ms = self._watermarks.finished(polled.split_id)
+                if reached_ms != NO_TIMESTAMP:
+                    self.context.send_event(events.encode_time(events.SPLIT_WATERMARK, reached_ms))
             else:
                 self._watermarks.emit()
         return PollStatus.MORE
@@ -204,6 +207,10 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
             if self._alignment is not None:
                 self._alignment.limit_ms = events.decode_time(body)
             return  # the task polls again, and skips the splits that are beyond the limit
+        if kind == events.WATERMARK:
+            if self._watermarks is not None and not self._stopped:
+                self._watermarks.sent(events.decode_time(body))
+            return
         with self.context.user_code():
             if kind == events.ADD_SPLITS:
                 self._add_splits(reader, body)

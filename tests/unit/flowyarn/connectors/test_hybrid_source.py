@@ -23,6 +23,8 @@ class Wire:
     """Both contexts of a source. Messages arrive in order, when `deliver` is called."""
 
     batch = False
+    makes_watermarks = False
+    send_watermark = None
     configuration = {}
     output_type = None
     columns_wanted = False

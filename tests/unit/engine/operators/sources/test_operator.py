@@ -1,7 +1,9 @@
 """The source operator, with its coordinator beside it."""
 
 import pickle
+from dataclasses import replace
 from itertools import chain
+from random import Random
 
 import pytest
 
@@ -15,6 +17,9 @@ from flowyarn.connectors.base import (
     SplitEnumerator,
 )
 from flowyarn.connectors.collection import CollectionSource
+from flowyarn.connectors.hybrid_source import HybridSource
+from flowyarn.connectors.lake.reader import LakeSplit
+from flowyarn.connectors.lake.source import Growth, LakeEnumerator
 from flowyarn.connectors.number_seq import NumberSequenceSource
 from flowyarn.connectors.source_reader import (
     Block,
@@ -25,7 +30,7 @@ from flowyarn.connectors.source_reader import (
 from flowyarn.connectors.split_assigner import FixedSplitEnumerator
 from flowyarn.datastream.operator_specs import OperatorBlob, SourceSpec
 from flowyarn.errors import ConfigurationError
-from flowyarn.records.batch import RecordBatch
+from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
 from flowyarn.system.clock import ManualClock
 from flowyarn.testing.harness import OperatorHarness
 from flowyarn_engine.coordination.runner import create
@@ -517,3 +522,192 @@ def test_a_reader_has_a_side_output_and_metrics():
     assert job.poll() == PollStatus.MORE
     assert job.records == [1]
     assert job.subtasks[0].side_output("bad") == [3, 4]
+
+
+# ------------------------------------------------------------- watermarks that the enumerator leads
+
+DELAY_MS = 10
+
+
+class TableSource(BlocksSource):
+    """A table that grows when a test says so; a file is a list of blocks of times."""
+
+    def __init__(self, by_time, is_bounded=False):
+        self.by_time = by_time
+        self.interval_ms = None if is_bounded else 1
+
+    def __reduce__(self):
+        return TableSource, (self.by_time, self.interval_ms is None)
+
+    def create_enumerator(self, context, restored=None):
+        context.call_async = lambda work, handler, **_: LOOKS.append(lambda: handler(work(), None))
+        return LakeEnumerator(context, self, self.interval_ms, self.by_time, restored)
+
+    def leads_event_time(self, split):
+        return True
+
+    def since(self, seen):
+        return Growth(len(COMMITS), COMMITS[seen or 0 :])
+
+    def create_reader(self, context):
+        return FileReader(context)
+
+
+class FileReader(SourceReaderBase):
+    def create_split_reader(self, split):
+        return Split(replace(split, position=split.position or split.constants["blocks"]))
+
+
+#: The files of the table, commit by commit; and what lets each enumerator look at them.
+COMMITS, LOOKS = [], []
+
+
+@pytest.fixture
+def table():
+    yield
+    COMMITS.clear()
+    LOOKS.clear()
+
+
+def commit(*files):
+    COMMITS.append(
+        [
+            LakeSplit(
+                f"{len(COMMITS)}/{index}",
+                constants={"blocks": tuple([(time,) for time in times])},
+                earliest_ms=min(times),
+            )
+            for index, times in enumerate(files)
+        ]
+    )
+
+
+def delayed():
+    strategy = WatermarkStrategy.for_bounded_out_of_orderness(Duration.of_millis(DELAY_MS))
+    return strategy.with_timestamp_assigner(lambda value, _: value)
+
+
+def settle(job):
+    """Read all that there is."""
+    LOOKS[-1]()
+    for _ in range(3 * sum(map(len, COMMITS)) * 5 + 5):
+        for index in range(len(job.subtasks)):
+            job.poll(index)
+
+
+def late_records(harness):
+    """Those of a reader that came behind a watermark of its own."""
+    watermark, late = NO_TIMESTAMP, []
+    for one in harness.emitted:
+        if one.kind == "watermark":
+            watermark = one.value
+        elif one.kind == "record" and one.value <= watermark:
+            late.append(one.value)
+    return late
+
+
+@pytest.mark.parametrize("by_time", [False, True])
+@pytest.mark.parametrize("seed", range(40))
+def test_no_row_of_a_table_is_late_whoever_reads_which_file(table, seed, by_time):
+    """The files of a commit overlap by far more than the delay; commits do by no more than that."""
+    rng, times, records = Random(seed), [0], []
+    job = Job(TableSource(by_time), rng.randint(1, 3), delayed())
+
+    def grow():
+        begin = max(times) - DELAY_MS
+        files = [
+            [rng.randint(begin, begin + 200) for _ in range(rng.randint(1, 4))]
+            for _ in range(rng.randint(1, 4))
+        ]
+        times.extend(chain(*files))
+        commit(*files)
+
+    def restart():
+        job.deliver()  # what the coordinator has sent before its cut arrives before the readers'
+        state = job.coordinator.snapshot(1)
+        pieces = [piece for one in job.subtasks for piece in one.snapshot()["0" * 32]]
+        assert not any(map(late_records, job.subtasks))
+        records.extend(job.records)
+        job.coordinator = job.make_coordinator()
+        job.coordinator.start(state)
+        # One reader gets the splits of all, in any order, as after a change of the parallelism.
+        rng.shuffle(pieces)
+        job.subtasks = [
+            job.start(index, None if index else {"0" * 32: pieces})
+            for index in range(len(job.subtasks))
+        ]
+
+    def poll():
+        index = rng.randrange(len(job.subtasks))
+        job.poll(index)
+        job.subtasks[index].advance_time(200)
+
+    for step in rng.choices([grow, lambda: LOOKS[-1](), poll, restart], [4, 4, 40, 1], k=150):
+        step()
+    times.append(max(times) + 1)
+    commit(times[-1:])
+    settle(job)
+    assert sorted(records + job.records) == sorted(times[1:])
+    assert not any(map(late_records, job.subtasks))
+    # Readers without a file hold nothing back.
+    assert {one.watermarks[-1] for one in job.subtasks} == {times[-1] - DELAY_MS - 1}
+
+
+def test_time_advances_within_one_commit_whose_files_tell_their_times(table):
+    commit([300, 390], [100, 190], [200, 290])
+    job = Job(TableSource(by_time=True), strategy=delayed())
+    settle(job)
+    assert job.records == [100, 190, 200, 290, 300, 390]
+    assert job.subtasks[0].watermarks == [179, 279, 379]
+
+
+def test_without_a_strategy_the_times_of_files_are_the_watermarks(table):
+    commit([300, 390], [100, 190])
+    job = Job(TableSource(by_time=True), 2, WatermarkStrategy.no_watermarks())
+    settle(job)
+    assert [one.watermarks for one in job.subtasks] == [[99, 299], [299]]
+
+
+def test_a_file_does_not_wait_for_its_own_end_where_sources_are_aligned(table):
+    commit([100])
+    drift = Duration.of_millis(5)
+    job = Job(TableSource(False), 2, delayed().with_watermark_alignment("all", drift, drift))
+    settle(job)
+    commit([200, 300, 400])
+    LOOKS[-1]()
+    for _ in range(8):
+        let_time_pass(job)
+        job.poll(0), job.poll(1)
+    assert sorted(job.records) == [100, 200, 300, 400]
+
+
+def test_readers_of_a_quiet_table_are_idle_until_a_file_comes(table):
+    commit([100])
+    job = Job(TableSource(False), strategy=delayed().with_idleness(Duration.of_millis(500)))
+    harness = job.subtasks[0]
+    for times, expected in (([], [True]), ([200], [True, False, True])):
+        if times:
+            commit(times)
+        settle(job)
+        harness.advance_time(200)
+        assert statuses(harness) == expected[:-1]
+        for _ in range(5):
+            harness.advance_time(200)
+        assert statuses(harness) == expected
+
+
+def statuses(harness):
+    return [one.value for one in harness.emitted if one.kind == "status"]
+
+
+def test_a_table_leads_time_as_a_part_of_a_hybrid_source(table):
+    commit([100, 190], [110, 180])
+    then = BlocksSource(((200,), (300,), (400,)))
+    job = Job(HybridSource([TableSource(False, is_bounded=True), then]), strategy=delayed())
+    harness = job.subtasks[0]
+    LOOKS[-1]()
+    while job.poll() != PollStatus.END:
+        harness.advance_time(200)
+    assert job.records == [100, 190, 110, 180, 200, 300, 400]
+    assert not late_records(harness)
+    assert 289 in harness.watermarks

@@ -1,0 +1,213 @@
+"""Event time of Iceberg and Delta tables: no row is late because files overlap."""
+
+from __future__ import annotations
+
+import datetime
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pyarrow as pa
+import pytest
+from copied_table import kill_a_slot
+from deltalake import DeltaTable, write_deltalake
+from iceberg import catalog_in, place_of
+from processes import await_condition
+from standalone import StandaloneCluster
+
+from flowyarn.common import RestartStrategies, WatermarkStrategy
+from flowyarn.connectors.iceberg.catalog import TableLoader
+from flowyarn.connectors.iceberg.history import Reading, Snapshots
+from flowyarn.connectors.lake.time_column import TimeColumn
+from flowyarn.datastream import ProcessFunction, StreamExecutionEnvironment
+from flowyarn.datastream.connectors.delta import DeltaSource
+from flowyarn.datastream.connectors.iceberg import IcebergSource
+from flowyarn.errors import FlowyarnError
+from flowyarn.table import StreamTableEnvironment
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg"),
+]
+
+SCHEMA = pa.schema([("part", pa.string()), ("ms", pa.int64()), ("ts", pa.timestamp("us"))])
+COLUMNS = "part STRING, ms BIGINT, ts TIMESTAMP(3)"
+GROWING = {
+    "iceberg": "'streaming' = 'true', 'monitor-interval' = '50 ms', "
+    "'starting-strategy' = 'TABLE_SCAN_THEN_INCREMENTAL'",
+    "delta": "'mode' = 'streaming', 'updateCheckIntervalMillis' = '50'",
+}
+#: Rows of a commit are at most so much older than the newest one before it.
+DELAY_MS = 2_000
+WINDOW_MS = 10_000
+
+
+class Table:
+    """One that another program writes, with a file for each partition and commit."""
+
+    def __init__(self, kind: str, folder: Path) -> None:
+        self.kind = kind
+        self.options = place_of(kind, folder)
+        self.path = str(folder / "orders")
+        if kind == "delta":
+            DeltaTable.create(self.path, SCHEMA, partition_by=["part"])
+            return
+        lake = catalog_in(folder)
+        with lake.load().create_table("sales.orders", SCHEMA).update_spec() as spec:
+            spec.add_identity("part")
+        self.loader = TableLoader.from_catalog(lake, "sales.orders")
+
+    def append(self, rows: list[tuple[str, int]]) -> None:
+        """Commit partitions and times in ms."""
+        begin = datetime.datetime(1970, 1, 1)
+        values = [
+            {"part": part, "ms": ms, "ts": begin + datetime.timedelta(milliseconds=ms)}
+            for part, ms in rows
+        ]
+        if self.kind == "delta":
+            write_deltalake(self.path, pa.Table.from_pylist(values, SCHEMA), mode="append")
+        else:
+            self.loader.load().append(pa.Table.from_pylist(values, SCHEMA))
+
+
+@pytest.fixture(params=["iceberg", "delta"])
+def table(request: pytest.FixtureRequest, tmp_path: Path) -> Table:
+    return Table(request.param, tmp_path)
+
+
+@pytest.fixture(scope="module")
+def cluster(start_cluster_of_module: Callable[..., Any]) -> Any:
+    return start_cluster_of_module(task_managers=1, slots=3)
+
+
+@pytest.mark.parametrize(
+    ("parallelism", "computed", "column"),
+    [(1, ", at AS TO_TIMESTAMP_LTZ(ms, 3)", "at"), (2, "", "ts"), (3, ", at AS ts", "at")],
+)
+def test_windows_of_a_growing_table_have_all_rows_though_slots_die(
+    parallelism: int,
+    computed: str,
+    column: str,
+    table: Table,
+    cluster: StandaloneCluster,
+    tmp_path: Path,
+) -> None:
+    rng, rows, out = Random(parallelism), [("a", 10_000)], tmp_path / "windows"
+
+    def grow() -> None:
+        """Each partition gets rows of the whole next minute."""
+        begin = max([ms for _, ms in rows]) - DELAY_MS + 1
+        parts = "abcd"[: rng.randint(1, 4)]
+        new = [(rng.choice(parts), begin + rng.randrange(60_000)) for _ in range(200)]
+        table.append(new)
+        rows.extend(new)
+
+    def are_all_windows_there() -> bool:
+        closed_ms = max([ms for _, ms in rows]) - DELAY_MS
+        ends = [(part, ms - ms % WINDOW_MS + WINDOW_MS) for part, ms in rows]
+        expected = Counter([one for one in ends if one[1] <= closed_ms + 1])
+        lines = [line for one in out.glob("part-*") for line in one.read_text().splitlines()]
+        found = [line.split(",") for line in lines]
+        for part, ms, count in found:
+            assert int(count) == ends.count((part, int(ms) - int(ms) % WINDOW_MS + WINDOW_MS))
+        return len(found) == len(expected)
+
+    table.append(rows)
+    for _ in range(2):
+        grow()
+    env = cluster.environment(parallelism)
+    env.enable_checkpointing(200)
+    env.set_restart_strategy(RestartStrategies.fixed_delay_restart(20, 50))
+    tables = StreamTableEnvironment.create(env)
+    tables.get_config().set("table.local-time-zone", "UTC")
+    tables.execute_sql(
+        f"CREATE TABLE orders ({COLUMNS}{computed}, "
+        f"WATERMARK FOR {column} AS {column} - INTERVAL '2' SECOND) "
+        f"WITH ({table.options}, {GROWING[table.kind]})"
+    )
+    tables.execute_sql(
+        "CREATE TABLE windows (part STRING, ms BIGINT, n BIGINT) WITH ('connector' = 'filesystem', "
+        f"'path' = '{out}', 'format' = 'csv', 'sink.rolling-policy.file-size' = '1 b')"
+    )
+    job = tables.execute_sql(
+        "INSERT INTO windows SELECT part, MIN(ms), COUNT(*) "
+        f"FROM TABLE(TUMBLE(TABLE orders, DESCRIPTOR({column}), INTERVAL '10' SECOND)) "
+        "GROUP BY part, window_start, window_end"
+    ).get_job_client()
+    assert job is not None
+    try:
+        await_condition(are_all_windows_there, 60, 0.1)
+        grow()
+        kill_a_slot(cluster, rng)
+        for _ in range(2):
+            grow()
+        await_condition(are_all_windows_there, 60, 0.1)
+    finally:
+        job.cancel().result(20)
+
+
+def test_a_query_goes_by_the_times_of_files(table: Table) -> None:
+    """SOURCE_WATERMARK(): the table is read in the order of its times, not of its commits."""
+    for ms in (30_000, 10_000, 20_000):
+        table.append([("a", ms), ("a", ms + 15_000)])
+    tables = StreamTableEnvironment.create(StreamExecutionEnvironment.create_local_environment(1))
+    definition = f"({COLUMNS}, at AS ts, WATERMARK FOR at AS SOURCE_WATERMARK())"
+    with pytest.raises(FlowyarnError, match="has no watermarks of its own"):
+        tables.execute_sql(f"CREATE TABLE unknown {definition} WITH ({table.options})")
+        tables.execute_sql("SELECT * FROM unknown")
+    for number, column in enumerate(
+        ["'ts'", "'ms', 'watermark-column-time-unit' = 'MILLISECONDS'"]
+    ):
+        options = f"{table.options}, 'watermark-column' = {column}"
+        tables.execute_sql(f"CREATE TABLE t{number} {definition} WITH ({options})")
+        query = f"SELECT ms, CURRENT_WATERMARK(at) FROM t{number}"
+        with tables.execute_sql(query).collect() as rows:
+            found = [(ms, (at - datetime.datetime(1970, 1, 1)).total_seconds()) for ms, at in rows]
+        assert found == [
+            (ms + later, (ms - 1) / 1000)
+            for ms in (10_000, 20_000, 30_000)
+            for later in (0, 15_000)
+        ]
+    with pytest.raises(FlowyarnError, match="watermark-column 'part' .* is a string"):
+        query = "SELECT * FROM t0 /*+ OPTIONS('watermark-column' = 'part') */"
+        with tables.execute_sql(query).collect() as rows:
+            list(rows)
+
+
+class WithWatermark(ProcessFunction):
+    def process_element(self, value: Any, ctx: ProcessFunction.Context) -> Any:
+        yield value.ms, ctx.timer_service().current_watermark()
+
+
+def test_a_stream_goes_by_the_times_of_files(table: Table) -> None:
+    for ms in (30, -10, 20):
+        table.append([("a", ms)])
+    if table.kind == "delta":
+        source: Any = DeltaSource.for_bounded_row_data(table.path)
+        source.watermark_column("ms", "MILLISECONDS")
+    else:
+        source = IcebergSource.for_row_data().table_loader(table.loader).watermark_column("ms")
+        source.watermark_column_time_unit("MILLISECONDS")
+    env = StreamExecutionEnvironment.create_local_environment(1)
+    stream = env.from_source(source.build(), WatermarkStrategy.no_watermarks(), "orders")
+    with stream.process(WithWatermark()).execute_and_collect() as rows:
+        assert list(rows) == [(-10, -11), (20, 19), (30, 29)]
+
+
+def test_later_commits_tell_their_times(table: Table) -> None:
+    """Delta's are read from the log's own lines, the table as it is by the library."""
+    if table.kind == "delta":
+        history = (
+            DeltaSource.for_continuous_row_data(table.path).watermark_column("ts").build().history()
+        )
+    else:
+        reading = Reading(interval_ms=1, time_column=TimeColumn("ts"))
+        history = Snapshots(table.loader, ["ms"], reading, None)
+    seen = history.since(None).seen
+    table.append([("a", 5), ("a", -1_500), ("b", 7)])
+    table.append([("a", 1_797_955_200_123)])
+    commits = history.since(seen).commits
+    earliest = [sorted([one.earliest_ms for one in files]) for files in commits]
+    assert earliest == [[-1_500, 7], [1_797_955_200_123]]

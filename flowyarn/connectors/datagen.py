@@ -75,6 +75,9 @@ Make = Callable[[int], Any]
 #: State of rows that are still to be made: `(number of the next row, step to the one after it)`.
 _SERIES: Final = ListStateDescriptor("series", Types.PICKLED_BYTE_ARRAY())
 
+#: More rows than any job makes.
+_ENDLESS: Final = 2**63
+
 
 class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
     """Makes rows, spread over its parallel instances: once a second as many as are due.
@@ -86,8 +89,11 @@ class RowGenerator(RichParallelSourceFunction, CheckpointedFunction):
     def __init__(self, columns: list[Make], rows_per_second: int, rows: int | None) -> None:
         self._columns = columns
         self._rows_per_second = rows_per_second
-        self._end = rows or 2**63
+        self._end = rows or _ENDLESS
         self._series: list[tuple[int, int]] | None = None
+
+    def ends_by_itself(self) -> bool:
+        return self._end != _ENDLESS
 
     def initialize_state(self, context: FunctionInitializationContext) -> None:
         """Go on where the instances were."""

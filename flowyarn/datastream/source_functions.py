@@ -67,6 +67,10 @@ class SourceFunction(_NoJavaClass):
     def cancel(self) -> None:
         """Make `run` return soon. Called from another thread."""
 
+    def ends_by_itself(self) -> bool:
+        """Whether `run` is sure to return without `cancel`. Not in PyFlink."""
+        return False
+
     def replaced_by(self) -> Source | None:
         """A Source that does the same and is run instead; None: there is only this function."""
         return None

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct, field
 
 from flowyarn.connectors.base import Boundedness
-from flowyarn.datastream.operator_specs import OperatorSpec, SourceSpec
+from flowyarn.datastream.operator_specs import LegacySourceSpec, OperatorSpec, SourceSpec
 from flowyarn.records.fields import getter
 
 if TYPE_CHECKING:
@@ -200,9 +200,15 @@ def parallelism_behind(step: Transformation) -> int | None:
 
 
 def is_bounded(sinks: list[Transformation]) -> bool:
-    """Whether all sources that lead to `sinks` end by themselves. (Source functions do not say.)"""
+    """Whether all sources that lead to `sinks` end by themselves."""
     return all(
-        isinstance(step.spec, SourceSpec) and step.spec.source.boundedness is Boundedness.BOUNDED
+        _ends(step.spec)
         for step in walk(list(sinks))
         if isinstance(step, OperatorTransformation) and not step.inputs
     )
+
+
+def _ends(source: OperatorSpec) -> bool:
+    if isinstance(source, LegacySourceSpec):
+        return bool(source.function.ends_by_itself())
+    return isinstance(source, SourceSpec) and source.source.boundedness is Boundedness.BOUNDED

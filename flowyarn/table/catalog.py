@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -15,6 +15,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.errors import SqlError
 from flowyarn.missing import no_attribute
 from flowyarn.system.text import nearest
+from flowyarn.table import connectors
 from flowyarn.table.catalog_store import CatalogStore
 from flowyarn.table.outside_tables import ChangeableTables, OutsideTables, open_catalog
 from flowyarn.table.plan.relations import Relation
@@ -116,6 +117,8 @@ class Catalogs:
         self.store.keep(catalog, options)
 
     def _open(self, catalog: str, options: Mapping[str, str]) -> None:
+        if options.get("type") == "delta-catalog":
+            options = _behind_delta(options)
         if options.get("type") == "generic_in_memory":
             self.databases[catalog] = [options.get("default-database", "default")]
             return
@@ -246,7 +249,7 @@ class Catalogs:
         assert isinstance(entry, TableDescriptor)
         key = (self.path(node.path), node.options)
         if node.options:
-            entry = replace(entry, options={**entry.options, **dict(node.options)})
+            entry = connectors.hinted(entry, dict(node.options))
         if key not in self._read or self._read[key][0] != entry:
             self._read[key] = entry, table_relation(node.path[-1], entry, self, text)
         return self._read[key][1]
@@ -386,6 +389,20 @@ class JdbcCatalog(Catalog):
         )
 
 
+def _behind_delta(options: Mapping[str, str]) -> Mapping[str, str]:
+    """The catalog that keeps the tables of a `delta-catalog`, which Flink needs for Delta tables.
+
+    Raises:
+        SqlError: there is no such.
+    """
+    types = {"in-memory": "generic_in_memory", "hive": "hive"}
+    given = dict(options)
+    wanted = given.pop("catalog-type", "in-memory")
+    if wanted not in types:
+        raise SqlError(f"the catalog-type of a delta-catalog is in-memory or hive, not {wanted!r}")
+    return {**given, "type": types[wanted]}
+
+
 class HiveCatalog(Catalog):
     """The tables of a Hive Metastore, for `register_catalog`.
 
@@ -393,7 +410,8 @@ class HiveCatalog(Catalog):
         catalog_name: its name.
         default_database: the database in which names without one are looked up; None: `default`.
         hive_conf_dir: the folder of `hive-site.xml`; None: HIVE_CONF_DIR, else HADOOP_CONF_DIR.
-        hadoop_conf_dir: not needed: HADOOP_CONF_DIR is used.
+        hadoop_conf_dir: where `hive-site.xml` is looked for next. It has to name the HDFS that
+            HADOOP_CONF_DIR does, if any.
         hive_version: not needed: 2.3 to 4.0 are known.
     """
 
@@ -411,6 +429,8 @@ class HiveCatalog(Catalog):
             options["default-database"] = default_database
         if hive_conf_dir is not None:
             options["hive-conf-dir"] = hive_conf_dir
+        if hadoop_conf_dir is not None:
+            options["hadoop-conf-dir"] = hadoop_conf_dir
         self._catalogs.create(catalog_name, options)
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 
 from flowyarn.errors import SqlError
 from flowyarn.system.text import nearest
@@ -60,7 +59,7 @@ class InsertBinder:
         """
         table = self.target(node.path, node.position)
         if node.options:
-            table = replace(table, options={**table.options, **dict(node.options)})
+            table = connectors.hinted(table, dict(node.options))
         rows = self._session.bound(node.query, self._text)
         constants = self._constants(node, table)
         if node.columns or constants:

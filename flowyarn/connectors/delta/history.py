@@ -7,7 +7,7 @@ import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote
 
 from flowyarn.connectors.delta import log
@@ -24,6 +24,9 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
+#: Stands for the version that a table has when the job starts.
+LATEST: Final = "latest"
+
 
 @dataclass(frozen=True)
 class Reading:
@@ -31,7 +34,8 @@ class Reading:
 
     Attributes:
         version: a number, or a time as a text: the table as it was; None: as it is. With an
-            interval: only what came with that version, or at that time, and later.
+            interval: only what came with that version, or at that time, and later; it may
+            be `LATEST`.
         interval_ms: how often to look for new versions; None: what is there is all.
         ignores_deletes: versions that only take rows away say nothing.
         ignores_changes: rows that others replace come again, and nothing is taken back.
@@ -85,7 +89,8 @@ class Versions(TableHistory):
         if seen is None and (reading.interval_ms is None or reading.version is None):
             commits = [self._whole(table)]
         else:
-            seen = self._before(reading.version or 0) if seen is None else seen
+            if seen is None:
+                seen = self._before(latest if reading.version == LATEST else reading.version or 0)
             commits = [self._added(table, version) for version in range(seen + 1, latest + 1)]
         unwanted = self._unwanted(table) if any(commits) else set()
         wanted = [[one for one in files if _plain(one.path) not in unwanted] for files in commits]

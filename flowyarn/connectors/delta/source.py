@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from flowyarn.connectors.delta import log
-from flowyarn.connectors.delta.history import Reading, Versions, check_columns
+from flowyarn.connectors.delta.history import LATEST, Reading, Versions, check_columns
 from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.lake.source import LakeSource, TableHistory
 from flowyarn.connectors.lake.time_column import USUAL_UNIT, TimeColumn
@@ -124,8 +124,8 @@ class _ContinuousBuilder(_Builder):
         self._reading["interval_ms"] = CHECK_INTERVAL_MS
 
     def starting_version(self, starting_version: int | str) -> Self:
-        """Read what came with this version and later, not what was there before."""
-        return self._set(version=int(starting_version))
+        """Read what came with this version, or `latest`, and later; not what was there before."""
+        return self._set(version=LATEST if starting_version == LATEST else int(starting_version))
 
     def starting_timestamp(self, starting_timestamp: str) -> Self:
         """The same, from a time on."""

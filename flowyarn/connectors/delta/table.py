@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from flowyarn.connectors.delta import log
-from flowyarn.connectors.delta.history import Reading
+from flowyarn.connectors.delta.history import LATEST, Reading
 from flowyarn.connectors.delta.sink import DeltaSink
 from flowyarn.connectors.delta.source import CHECK_INTERVAL_MS, DeltaSource, table_type
 from flowyarn.connectors.lake.filters import FILTER
@@ -89,6 +89,8 @@ def reading(table: TableDescriptor) -> Reading:
     version: int | str | None = options.get(time_key)
     if version is not None:
         log.point_in_time(str(version))
+    elif goes_on and options.get(number_key) == LATEST:
+        version = LATEST
     elif number_key in options:
         version = number(table, number_key, 0)
     if not goes_on:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from flowyarn.connectors.hive import flink_tables
 from flowyarn.connectors.hive.definitions import changed, new_table
+from flowyarn.connectors.hive.place import HADOOP_FOLDER, without_hadoop_folder
 from flowyarn.connectors.hive.table import KEPT
 from flowyarn.connectors.hive.types import data_type
 from flowyarn.errors import SqlError
@@ -21,10 +22,10 @@ from flowyarn.table.table_descriptor import TableDescriptor
 _DEFAULT: Final = "default-database"
 #: The property with the folder of a new database, as Flink names it.
 _LOCATION: Final = "hive.database.location-uri"
-#: Options of Flink's Hive catalog; the last two have no effect here.
+#: Options of Flink's Hive catalog; `hive-version` is not needed, since 2.3 to 4.0 are asked alike.
 _OPTIONS: Final = (
     *("type", _DEFAULT, "hive-conf-dir", "uri"),
-    *("hadoop-conf-dir", "hive-version"),
+    *(HADOOP_FOLDER, "hive-version"),
 )
 
 
@@ -48,9 +49,12 @@ class HiveTables(ChangeableTables):
                 f"a catalog of type hive has no option {unknown[0]!r}",
                 detail=f"it has {', '.join(_OPTIONS)}",
             )
+        options = without_hadoop_folder(options)
         self._default = options.get(_DEFAULT, "default")
         #: The options by which connectors reach the Metastore.
-        self._place = {key: options[key] for key in ("hive-conf-dir", "uri") if key in options}
+        self._place: dict[str, str] = {
+            key: options[key] for key in ("hive-conf-dir", "uri") if key in options
+        }
         self.metastore = Metastore(
             MetastoreSettings.of(options.get("hive-conf-dir"), options.get("uri"))
         )

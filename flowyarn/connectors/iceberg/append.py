@@ -92,10 +92,15 @@ class _Append(_FastAppendFiles):
         if committed_id(metadata, self.sink_id) >= self.checkpoint_id:
             raise CommittedElsewhereError(f"checkpoint {self.checkpoint_id} is in the table")
 
+    def _current_branch_head_id(self) -> int | None:
+        """A new branch begins as `main` is, as with Java; pyiceberg would begin it empty."""
+        main_id = self._transaction.table_metadata.current_snapshot_id
+        return super()._current_branch_head_id() or main_id
+
     def _commit(self) -> UpdatesAndRequirements:
         """The branch keeps its own limits of expiry, which pyiceberg would drop."""
         (adding, moving), requirements = super()._commit()
-        ref = self._transaction.table_metadata.refs.get(MAIN_BRANCH)
+        ref = self._transaction.table_metadata.refs.get(self._target_branch or MAIN_BRANCH)
         limits = {} if ref is None else {name: getattr(ref, name) for name in _LIMITS}
         return (adding, moving.model_copy(update=limits)), requirements
 
@@ -233,7 +238,9 @@ def _with_ints(field: NestedField) -> NestedField:
     return NestedField(field.field_id, field.name, numbers, required=False)
 
 
-def append(table: Table, sink_id: str, files: Sequence[DataFile]) -> None:
+def append(
+    table: Table, sink_id: str, files: Sequence[DataFile], branch: str = MAIN_BRANCH
+) -> None:
     """Commit files of one sink as one snapshot.
 
     Raises:
@@ -250,7 +257,9 @@ def append(table: Table, sink_id: str, files: Sequence[DataFile]) -> None:
     replacements = [one for one in files if isinstance(one, Replacement)]
     takes_back = replacements or any([one.keys for one in files])
     operation = Operation.OVERWRITE if takes_back else Operation.APPEND
-    adding = _Append(operation, transaction, table.io, snapshot_properties=properties)
+    adding = _Append(
+        operation, transaction, table.io, snapshot_properties=properties, branch=branch
+    )
     adding.sink_id, adding.checkpoint_id = sink_id, checkpoint_id
     adding.replacements = replacements
     for one in files:
@@ -291,9 +300,9 @@ def _described(file: DataFile) -> IcebergFile:
     return made
 
 
-def known_paths(table: Table) -> set[str]:
-    """The paths of all data files that the table has now."""
-    snapshot = table.current_snapshot()
+def known_paths(table: Table, branch: str = MAIN_BRANCH) -> set[str]:
+    """The paths of all data files that a branch of the table has now."""
+    snapshot = table.snapshot_by_name(branch)
     if snapshot is None:
         return set()
     entries: list[Any] = [

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 from flowyarn.connectors.files import filesystems as fs
+from flowyarn.connectors.hive.place import HADOOP_FOLDER, without_hadoop_folder
 from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
 from flowyarn.hadoop.metastore import MetastoreSettings
 from flowyarn.system.text import nearest
@@ -23,9 +24,19 @@ if TYPE_CHECKING:
 
 #: Values of `catalog-type`. Tables of `hadoop` are read only.
 _TYPES: Final = ("hadoop", "hive", "jdbc", "rest")
+#: Java's classes, which `catalog-impl` may name in place of these.
+_CLASSES: Final = {
+    "org.apache.iceberg.hadoop.HadoopCatalog": "hadoop",
+    "org.apache.iceberg.hive.HiveCatalog": "hive",
+    "org.apache.iceberg.jdbc.JdbcCatalog": "jdbc",
+    "org.apache.iceberg.rest.RESTCatalog": "rest",
+}
+#: Options of Flink's that set upper limits which hold anyway, since nothing is cached and a catalog
+#: has one connection; and the version of these options, of which there is one.
+_LIMITS: Final = ("cache-enabled", "cache.expiration-interval-ms", "clients", "property-version")
 #: Options of Flink's that say which catalog, and those that pyiceberg gets as they are.
 OPTIONS: Final = (
-    *("catalog-type", "uri", "warehouse", "hive-conf-dir"),
+    *("catalog-type", "catalog-impl", "uri", "warehouse", "hive-conf-dir", HADOOP_FOLDER, *_LIMITS),
     *("credential", "token", "scope", "oauth2-server-uri", "prefix"),
     *("jdbc.", "s3.", "header.", "rest.", "client."),
 )
@@ -93,6 +104,21 @@ class CatalogLoader:
     options: Mapping[str, str] = field(default_factory=dict)
     metastore: MetastoreSettings | None = None
 
+    @staticmethod
+    def hive(name: str, hadoop_conf: object, properties: Mapping[str, str]) -> CatalogLoader:
+        """A catalog in a Metastore. `hadoop_conf` is not needed: HADOOP_CONF_DIR says it all."""
+        return CatalogLoader(name, {**properties, "catalog-type": "hive"})
+
+    @staticmethod
+    def hadoop(name: str, hadoop_conf: object, properties: Mapping[str, str]) -> CatalogLoader:
+        """A catalog of folders, which can only be read; see `hive`."""
+        return CatalogLoader(name, {**properties, "catalog-type": "hadoop"})
+
+    @staticmethod
+    def rest(name: str, hadoop_conf: object, properties: Mapping[str, str]) -> CatalogLoader:
+        """A catalog of a REST server; see `hive`."""
+        return CatalogLoader(name, {**properties, "catalog-type": "rest"})
+
     def check(self) -> None:
         """Say what is wrong with the options.
 
@@ -105,17 +131,24 @@ class CatalogLoader:
                 f"catalog-type is one of {', '.join(_TYPES)}, not {kind!r}",
                 hint=nearest(kind, _TYPES),
             )
+        if self.options.get("property-version", "1") != "1":
+            raise ConfigurationError("there is only the property-version 1")
+        for key in [one for one in self.options if one.startswith("s3.")]:
+            raise ConfigurationError(
+                f"{key} cannot be said of a catalog: all files in S3 are reached in one way",
+                hint="AWS_ENDPOINT_URL, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY say it",
+            )
         needed = "warehouse" if kind == "hadoop" else "uri"
-        if kind == "hive":
-            self.travelling()
-        elif needed not in self.options:
+        self.travelling()
+        if kind != "hive" and needed not in self.options:
             raise ConfigurationError(
                 f"an Iceberg catalog of type {kind} needs the option {needed!r}"
             )
 
     @property
     def _type(self) -> str:
-        return self.options.get("catalog-type", "hive")
+        named = self.options.get("catalog-impl", "hive")
+        return self.options.get("catalog-type", _CLASSES.get(named, named))
 
     @property
     def is_folder(self) -> bool:
@@ -128,10 +161,10 @@ class CatalogLoader:
         Raises:
             ConfigurationError: nothing says where the Metastore is.
         """
-        if self._type != "hive" or self.metastore is not None:
-            return self
-        found = MetastoreSettings.of(self.options.get("hive-conf-dir"), self.options.get("uri"))
-        return replace(self, metastore=found)
+        options, found = without_hadoop_folder(self.options), self.metastore
+        if self._type == "hive" and found is None:
+            found = MetastoreSettings.of(options.get("hive-conf-dir"), options.get("uri"))
+        return CatalogLoader(self.name, options, found)
 
     def load(self) -> Catalog:
         """The catalog.
@@ -165,9 +198,8 @@ class CatalogLoader:
                 ) from error
 
     def _properties(self) -> dict[str, str]:
-        given = {
-            key: one for key, one in self.options.items() if key not in ("type", "catalog-type")
-        }
+        own = ("type", "catalog-type", "catalog-impl", HADOOP_FOLDER, *_LIMITS)
+        given = {key: one for key, one in self.options.items() if key not in own}
         properties = {"py-io-impl": "flowyarn.connectors.iceberg.files.FileSystems", **given}
         if self._type == "jdbc":
             properties["uri"] = _database(given)
@@ -236,6 +268,13 @@ class TableLoader:
         """A table of a catalog, by `database.table`."""
         database, _, name = identifier.rpartition(".")
         return TableLoader(catalog_loader, database, name)
+
+    @staticmethod
+    def from_hadoop_table(location: str, hadoop_conf: object = None) -> TableLoader:
+        """A table by its folder, which can only be read."""
+        warehouse, database, name = fs.absolute(location).rstrip("/").rsplit("/", 2)
+        catalog = CatalogLoader.hadoop("hadoop", None, {"warehouse": warehouse or "/"})
+        return TableLoader(catalog, database, name)
 
     def travelling(self) -> TableLoader:
         """See `CatalogLoader.travelling`."""

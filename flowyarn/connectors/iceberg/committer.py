@@ -17,12 +17,15 @@ logger = logging.getLogger(__name__)
 #: Snapshots expire after a committer's first commit, and then after so many. Expiring is a commit
 #: of its own, and reads manifests.
 COMMITS_PER_EXPIRY: Final = 20
+#: The branch that readers get if they name none.
+MAIN: Final = "main"
 
 
 class IcebergCommitter(Committer):
-    """Adds files to a table."""
+    """Adds files to a branch of a table."""
 
-    def __init__(self, loader: TableLoader) -> None:
+    def __init__(self, loader: TableLoader, branch: str = MAIN) -> None:
+        self._branch = branch
         self._loader = loader
         self._table = loader.load()
         self._commits_to_expiry = 1
@@ -73,7 +76,7 @@ class IcebergCommitter(Committer):
                 if one.sink_id == sink_id and one.checkpoint_id > last_id
             ]
             if files and not last_id and append.may_have_forgotten(self._table.metadata):
-                files = not_committed(files, append.known_paths(self._table))
+                files = not_committed(files, append.known_paths(self._table, self._branch))
             for part in commits_of(files):
                 if not left and not self._append(sink_id, part) or left:
                     left += part
@@ -87,7 +90,7 @@ class IcebergCommitter(Committer):
 
         try:
             with translated(f"writing to {self._loader}", OutputError):
-                append.append(self._table, sink_id, files)
+                append.append(self._table, sink_id, files, self._branch)
         except OutputError as error:
             cause = error.__cause__
             if isinstance(cause, append.CommittedElsewhereError):

@@ -43,6 +43,8 @@ class StreamingStartingStrategy(Enum):
     TABLE_SCAN_THEN_INCREMENTAL = "TABLE_SCAN_THEN_INCREMENTAL"
     #: Begins with the changes of the latest snapshot. The default.
     INCREMENTAL_FROM_LATEST_SNAPSHOT = "INCREMENTAL_FROM_LATEST_SNAPSHOT"
+    #: Begins with what comes after the latest snapshot.
+    INCREMENTAL_FROM_LATEST_SNAPSHOT_EXCLUSIVE = "INCREMENTAL_FROM_LATEST_SNAPSHOT_EXCLUSIVE"
     #: Begins with the changes of the first known snapshot.
     INCREMENTAL_FROM_EARLIEST_SNAPSHOT = "INCREMENTAL_FROM_EARLIEST_SNAPSHOT"
     #: Begins with the changes of a given snapshot.
@@ -61,12 +63,13 @@ class Reading:
         ref: the table as a branch or tag has it.
         interval_ms: how often to look for new snapshots; None: what is there is all.
         strategy: what comes first, if there is an interval.
-        start_id: the snapshot by which the strategy goes; without an interval: only what came after
-            it is read.
+        start_id: the snapshot by which the strategy goes, or its tag; without an interval: only
+            what came after it is read.
         start_ms: the time by which the strategy goes.
         end_id: the last snapshot, if `start_id` is the first, without an interval.
         time_column: files are read in the order of their lowest values of this column; None: in the
             order in which they were committed.
+        split_bytes: see `LakeSource`.
     """
 
     snapshot_id: int | None = None
@@ -74,10 +77,11 @@ class Reading:
     ref: str | None = None
     interval_ms: int | None = None
     strategy: StreamingStartingStrategy = StreamingStartingStrategy.INCREMENTAL_FROM_LATEST_SNAPSHOT
-    start_id: int | None = None
+    start_id: int | str | None = None
     start_ms: int | None = None
     end_id: int | None = None
     time_column: TimeColumn | None = None
+    split_bytes: int | None = None
 
 
 def check_columns(names: Sequence[str], there: Sequence[str], loader: TableLoader) -> None:
@@ -208,12 +212,16 @@ class Snapshots(TableHistory):
         if reading.interval_ms is None or (
             strategy is StreamingStartingStrategy.INCREMENTAL_FROM_SNAPSHOT_ID
         ):
-            if reading.start_id not in ids:
+            tag = table.refs().get(str(reading.start_id))
+            start_id = (
+                tag.snapshot_id if tag and isinstance(reading.start_id, str) else reading.start_id
+            )
+            if start_id not in ids:
                 raise InputError(
                     f"{self._loader} has no snapshot {reading.start_id}",
                     detail="it may have expired, or be of another branch",
                 )
-            return ids.index(reading.start_id) + (reading.interval_ms is not None)
+            return ids.index(start_id) + (reading.interval_ms is not None)
         if strategy is StreamingStartingStrategy.INCREMENTAL_FROM_EARLIEST_SNAPSHOT:
             return len(ids)
         if strategy is StreamingStartingStrategy.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP:
@@ -225,7 +233,7 @@ class Snapshots(TableHistory):
                     hint=f"start at that time or later, {_KEEP_LONGER}",
                 )
             return len([one for one in line if one.timestamp_ms >= start_ms])
-        return 1
+        return int(strategy is StreamingStartingStrategy.INCREMENTAL_FROM_LATEST_SNAPSHOT)
 
     def _added(
         self, table: Table, snapshot: Snapshot, earliest: Earliest

@@ -10,12 +10,13 @@ from flowyarn.config.units import parse_memory_size
 from flowyarn.connectors.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.iceberg.catalog import TableLoader, translated
-from flowyarn.connectors.iceberg.committer import IcebergCommitter
+from flowyarn.connectors.iceberg.committer import MAIN, IcebergCommitter
+from flowyarn.connectors.iceberg.sink_builder import SinkBuilder
 from flowyarn.connectors.lake.files import remove_abandoned
 from flowyarn.connectors.lake.overwriting import OverwritingWriter, check_overwriting
 from flowyarn.connectors.lake.reader import FIELD_ID
 from flowyarn.connectors.lake.types import missing_columns
-from flowyarn.connectors.lake.upserts import UpsertWriter, keyed
+from flowyarn.connectors.lake.upserts import UpsertWriter
 from flowyarn.connectors.lake.writer import NEW_COLUMNS_TRIES, LakeWriter, Layout
 from flowyarn.errors import (
     ConfigurationError,
@@ -53,6 +54,7 @@ class IcebergSink(Sink):
         merged_type: the table gets those of these columns that it lacks, when the job starts.
         overwrites: the rows take the place of those of their partitions, in batch mode. It has the
             values of a partition that is replaced even without rows, or none. None: rows are added.
+        branch: which one gets the rows; a new one begins as `main` is.
     """
 
     two_phase = True
@@ -66,82 +68,19 @@ class IcebergSink(Sink):
         keys: Sequence[str] = (),
         merged_type: RowType | None = None,
         overwrites: Mapping[str, Any] | None = None,
+        branch: str = MAIN,
     ) -> None:
         self.loader = loader.travelling()
         self.properties = dict(properties or {})
         self.keys = tuple(keys)
         self.merged_type = merged_type
         self.overwrites = overwrites
+        self.branch = branch
 
     @staticmethod
-    def for_row_data(stream: Any) -> IcebergSink.Builder:
+    def for_row_data(stream: Any) -> SinkBuilder:
         """Write a stream of Rows, whose fields have the names of the table's columns."""
-        return IcebergSink.Builder(stream)
-
-    class Builder:
-        """Configures a sink."""
-
-        def __init__(self, stream: Any) -> None:
-            self._stream = stream
-            self._loader: TableLoader | None = None
-            self._properties: dict[str, str] = {}
-            self._keys: Sequence[str] = ()
-            self._upserts = False
-            self._overwrites = False
-            self._merged_type: RowType | None = None
-
-        def table_loader(self, new_table_loader: TableLoader) -> Any:
-            """Say which table."""
-            self._loader = new_table_loader
-            return self
-
-        def set(self, property: str, value: str) -> Any:
-            """Let writers follow this property, whatever the table has."""
-            self._properties[property] = value
-            return self
-
-        def equality_field_columns(self, columns: Sequence[str]) -> Any:
-            """Say by which columns `upsert` finds older rows; by default by the table's key."""
-            self._keys = columns
-            return self
-
-        def upsert(self, enabled: bool) -> Any:
-            """Let a row take the place of the older one with the same key."""
-            self._upserts = enabled
-            return self
-
-        def overwrite(self, new_overwrite: bool) -> Any:
-            """Replace the partitions that get rows, or a table that has none; in batch mode."""
-            self._overwrites = new_overwrite
-            return self
-
-        def merge_schema(self, row_type: RowType) -> Any:
-            """Give the table those of these columns that it lacks, when the job starts."""
-            self._merged_type = row_type
-            return self
-
-        def append(self) -> Any:
-            """Add the sink to the stream.
-
-            Raises:
-                ConfigurationError: no table was named, or no key.
-            """
-            if self._loader is None:
-                raise ConfigurationError(
-                    "the sink does not know its table", hint="table_loader(TableLoader...)"
-                )
-            keys = tuple(self._keys)
-            if keys and not self._upserts:
-                raise ConfigurationError(
-                    "equality_field_columns has no effect without upsert", hint="upsert(True)"
-                )
-            if self._upserts and not (keys := keys or key_of(self._loader.load())):
-                raise ConfigurationError(
-                    f"{self._loader} has no key", hint="equality_field_columns([...]) says it"
-                )
-            overwrites: dict[str, Any] | None = {} if self._overwrites else None
-            sink = IcebergSink(self._loader, self._properties, keys, self._merged_type, overwrites)
-            return (keyed(self._stream, keys) if keys else self._stream).sink_to(sink)
+        return SinkBuilder(stream, IcebergSink)
 
     def check_job(self, configuration: Mapping[str, str]) -> None:
         IcebergLayout(self.loader, self.properties).check_keys(self.keys)
@@ -161,7 +100,7 @@ class IcebergSink(Sink):
         )
 
     def create_committer(self) -> Committer:
-        return IcebergCommitter(self.loader)
+        return IcebergCommitter(self.loader, self.branch)
 
     def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
         from flowyarn.connectors.iceberg.append import committed_id, may_have_forgotten
@@ -195,12 +134,6 @@ def _add_columns(loader: TableLoader, row_type: RowType) -> None:
                 if not tries_left:
                     raise
                 table.refresh()
-
-
-def key_of(table: Table) -> tuple[str, ...]:
-    """The columns of a table's primary key."""
-    names = [table.schema().find_column_name(one) for one in table.schema().identifier_field_ids]
-    return tuple(map(str, names))
 
 
 def data_folder(table: Table) -> str:

@@ -57,6 +57,7 @@ class IcebergSource(LakeSource):
             row_type or table_type(loader.load()),
             self.reading.interval_ms,
             self.reading.time_column is not None,
+            self.reading.split_bytes,
         )
 
     @staticmethod
@@ -141,6 +142,18 @@ class IcebergSource(LakeSource):
         def end_snapshot_id(self, new_end_snapshot_id: int) -> Self:
             """The last snapshot that is read."""
             return self._set(end_id=new_end_snapshot_id)
+
+        def start_tag(self, start_tag: str) -> Self:
+            """`start_snapshot_id`, by a tag."""
+            return self._set(start_id=start_tag)
+
+        def end_tag(self, end_tag: str) -> Self:
+            """`end_snapshot_id`, by a tag."""
+            return self._set(ref=end_tag)
+
+        def split_size(self, new_split_size: int) -> Self:
+            """Read files in parts of about so many bytes; a row group is never divided."""
+            return self._set(split_bytes=new_split_size)
 
         def watermark_column(self, column_name: str) -> Self:
             """Read files in the order of their earliest times in this column.

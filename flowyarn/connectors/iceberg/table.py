@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Final
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any, Final, cast
 
+from flowyarn.connectors.iceberg import sink_builder
 from flowyarn.connectors.iceberg.catalog import OPTIONS, CatalogLoader, TableLoader
 from flowyarn.connectors.iceberg.definitions import create_missing
 from flowyarn.connectors.iceberg.history import Reading, StreamingStartingStrategy
@@ -12,9 +15,8 @@ from flowyarn.connectors.iceberg.sink import IcebergSink
 from flowyarn.connectors.iceberg.source import MONITOR_INTERVAL_MS, IcebergSource
 from flowyarn.connectors.lake.filters import FILTER
 from flowyarn.connectors.lake.table import TIME_OPTIONS, LakeTable, time_column
-from flowyarn.connectors.lake.upserts import keyed
 from flowyarn.datastream import DataStream, DataStreamSink
-from flowyarn.errors import SqlError
+from flowyarn.errors import InputError, SqlError
 from flowyarn.formats.table import is_true
 from flowyarn.records.data_types import DataTypes
 from flowyarn.table.connectors.base import Accepts, choice, milliseconds, number
@@ -23,21 +25,15 @@ from flowyarn.table.table_descriptor import TableDescriptor
 #: Options that name the table and its catalog.
 PLACE: Final = ("catalog-name", "catalog-database", "catalog-table")
 #: Options for reading a table's present or earlier state, and for following it.
-_ONCE: Final = ("snapshot-id", "as-of-timestamp", "branch", "tag", "end-snapshot-id")
+_LAST: Final = ("snapshot-id", "as-of-timestamp", "tag", "end-snapshot-id", "end-tag")
 _ON: Final = ("monitor-interval", "starting-strategy", "start-snapshot-timestamp")
-_READING: Final = ("streaming", *TIME_OPTIONS, "start-snapshot-id", *_ONCE, *_ON, FILTER)
-#: Options of writers -> the properties of the table that they replace.
-_WRITING: Final = {
-    "target-file-size-bytes": "write.target-file-size-bytes",
-    "compression-codec": "write.parquet.compression-codec",
-    "write-format": "write.format.default",
-    "upsert-enabled": "write.upsert.enabled",
-}
-_DISTRIBUTION, _MERGE, _OVERWRITE = "distribution-mode", "merge-schema", "overwrite-enabled"
+_FIRST: Final = ("start-snapshot-id", "start-tag")
+_READING: Final = ("streaming", "split-size", *TIME_OPTIONS, *_FIRST, *_LAST, *_ON, FILTER)
+_MERGE: Final = "merge-schema"
 #: Prefixes of further properties that a table keeps.
 _PROPERTIES: Final = ("format-version", "write.", "read.", "commit.", "history.", "gc.", "engine.")
 #: Options that are no properties of the table.
-NO_PROPERTIES: Final = (*PLACE, *OPTIONS, *_READING, *_WRITING, _DISTRIBUTION, _MERGE, _OVERWRITE)
+NO_PROPERTIES: Final = (*PLACE, *OPTIONS, *_READING, *sink_builder.OPTIONS, _MERGE)
 
 
 class IcebergTable(LakeTable):
@@ -52,11 +48,23 @@ class IcebergTable(LakeTable):
         super().check(table)
         _catalog(table.options).check()
         reading(table)
-        choice(table, _DISTRIBUTION, ("none", "hash"))
+        choice(table, "distribution-mode", ("none", "hash"))
         if _upserts(table) and not table.schema.primary_key:
             raise SqlError(
                 "upsert-enabled needs a primary key", hint="PRIMARY KEY (column) NOT ENFORCED"
             )
+
+    def check_keys(self, table: TableDescriptor, keys: Collection[str]) -> None:
+        """Properties that other engines gave the table are known, too: LIKE copies them."""
+        try:
+            super().check_keys(table, keys)
+        except SqlError:
+            if not set(PLACE) <= table.options.keys():
+                raise
+            own: Collection[str] = ()
+            with suppress(InputError):  # there is no such table yet
+                own = _loader(table, "").load().properties
+            super().check_keys(table, [key for key in keys if key not in own])
 
     def accepts(self, table: TableDescriptor) -> Accepts:
         return Accepts.UPSERTS if _upserts(table) else Accepts.INSERTS
@@ -77,24 +85,28 @@ class IcebergTable(LakeTable):
         name: str,
         overwrites: Mapping[str, Any] | None,
     ) -> DataStreamSink:
-        if overwrites is None and is_true(table.options, _OVERWRITE):
-            overwrites = {}
         loader = _loader(table, name)
         create_missing(loader, table)
-        given = {_WRITING[key]: one for key, one in table.options.items() if key in _WRITING}
-        keys = table.schema.primary_key if _upserts(table) else ()
-        by_partition = choice(table, _DISTRIBUTION, ("none", "hash")) == "hash"
-        if keys or (by_partition and table.partition_keys):
-            rows = keyed(rows, keys or table.partition_keys)
-        fields = DataTypes.ROW(table.schema.written_fields)
-        merged_type = fields if is_true(table.options, _MERGE) else None
-        return rows.sink_to(IcebergSink(loader, given, keys, merged_type, overwrites))
+        sink = IcebergSink.for_row_data(rows).table_loader(loader)
+        sink.set_all({key: one for key, one in table.options.items() if key.startswith("write.")})
+        sink.set_all(
+            {key: one for key, one in table.options.items() if key in sink_builder.OPTIONS}
+        )
+        # The planner has to know this, and may not have seen the table's properties.
+        sink.upsert(_upserts(table))
+        if _upserts(table):
+            sink.equality_field_columns(table.schema.primary_key)
+        if overwrites is not None:
+            sink.overwrite(True, overwrites)
+        if is_true(table.options, _MERGE):
+            sink.merge_schema(DataTypes.ROW(table.schema.written_fields))
+        return cast(DataStreamSink, sink.append())
 
 
 def _upserts(table: TableDescriptor) -> bool:
     """Whether a row takes the place of the older one with the same key."""
-    key = "upsert-enabled"
-    return is_true(table.options, key if key in table.options else _WRITING[key])
+    key = sink_builder.UPSERT
+    return is_true(table.options, key if key in table.options else sink_builder.PROPERTIES[key])
 
 
 def _catalog(options: Mapping[str, str]) -> CatalogLoader:
@@ -117,38 +129,41 @@ def reading(table: TableDescriptor) -> Reading:
     """
     options = table.options
     goes_on = is_true(options, "streaming")
-    idle = [key for key in (_ONCE if goes_on else _ON) if key in options]
+    idle = [key for key in (_LAST if goes_on else _ON) if key in options]
     if idle:
         raise SqlError(
             f"{idle[0]} has no effect {'with' if goes_on else 'without'} 'streaming' = 'true'"
         )
-    chosen = [key for key in _ONCE if key in options]
-    if len(chosen) > 1:
-        raise SqlError(f"{chosen[0]} and {chosen[1]} both say which snapshot: leave one out")
+    for rivals in ((*_LAST, "branch"), (*_FIRST, "start-snapshot-timestamp")):
+        chosen = [key for key in rivals if key in options]
+        if len(chosen) > 1:
+            raise SqlError(f"{chosen[0]} and {chosen[1]} both say which snapshot: leave one out")
 
     def numbered(key: str) -> int | None:
         return number(table, key, 0) if key in options else None
 
     start_id, start_ms = numbered("start-snapshot-id"), numbered("start-snapshot-timestamp")
+    once = Reading(
+        snapshot_id=numbered("snapshot-id"),
+        as_of_ms=numbered("as-of-timestamp"),
+        ref=options.get("branch", options.get("tag", options.get("end-tag"))),
+        start_id=options.get("start-tag", start_id),
+        end_id=numbered("end-snapshot-id"),
+        time_column=time_column(table),
+        split_bytes=numbered("split-size"),
+    )
     if not goes_on:
-        return Reading(
-            snapshot_id=numbered("snapshot-id"),
-            as_of_ms=numbered("as-of-timestamp"),
-            ref=options.get("branch", options.get("tag")),
-            start_id=start_id,
-            end_id=numbered("end-snapshot-id"),
-            time_column=time_column(table),
-        )
+        return once
     strategies = StreamingStartingStrategy
     usual = strategies.INCREMENTAL_FROM_LATEST_SNAPSHOT
-    if start_id is not None:
+    if once.start_id is not None:
         usual = strategies.INCREMENTAL_FROM_SNAPSHOT_ID
     if start_ms is not None:
         usual = strategies.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP
     names = [usual.name, *[one.name for one in strategies if one is not usual]]
     strategy = strategies[choice(table, "starting-strategy", names)]
     needed = {
-        strategies.INCREMENTAL_FROM_SNAPSHOT_ID: ("start-snapshot-id", start_id),
+        strategies.INCREMENTAL_FROM_SNAPSHOT_ID: ("start-snapshot-id", once.start_id),
         strategies.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP: ("start-snapshot-timestamp", start_ms),
     }
     key, value = needed.get(strategy, ("", 0))
@@ -157,10 +172,4 @@ def reading(table: TableDescriptor) -> Reading:
     interval_ms = MONITOR_INTERVAL_MS
     if "monitor-interval" in options:
         interval_ms = milliseconds(table, "monitor-interval")
-    return Reading(
-        interval_ms=interval_ms,
-        strategy=strategy,
-        start_id=start_id,
-        start_ms=start_ms,
-        time_column=time_column(table),
-    )
+    return replace(once, interval_ms=interval_ms, strategy=strategy, start_ms=start_ms)

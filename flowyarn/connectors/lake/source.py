@@ -16,7 +16,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.connectors.base import (
@@ -29,8 +29,12 @@ from flowyarn.connectors.base import (
 )
 from flowyarn.connectors.files.splits import split_bytes
 from flowyarn.connectors.lake.reader import LakeReader, LakeSplit
+from flowyarn.errors import ConfigurationError
 from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP
 from flowyarn.records.data_types import RowType
+
+#: Each split reads its file's footer, and is kept in checkpoints.
+_PART_BYTES_MIN: Final = 1024
 
 
 class Growth(NamedTuple):
@@ -64,9 +68,25 @@ class LakeSource(Source):
         row_type: the columns that are read.
         interval_ms: how long after one look at the table follows the next; None: look once.
         by_time: splits tell their earliest times.
+        part_bytes: how large splits are, about; None: whole files, but in BATCH mode as many parts
+            as keep all readers busy.
+
+    Raises:
+        ConfigurationError: splits would be tiny.
     """
 
-    def __init__(self, row_type: RowType, interval_ms: int | None, by_time: bool) -> None:
+    def __init__(
+        self,
+        row_type: RowType,
+        interval_ms: int | None,
+        by_time: bool,
+        part_bytes: int | None = None,
+    ) -> None:
+        if part_bytes is not None and part_bytes < _PART_BYTES_MIN:
+            raise ConfigurationError(
+                f"split-size is {_PART_BYTES_MIN} bytes or more, not {part_bytes}"
+            )
+        self._part_bytes = part_bytes
         self.row_type = row_type
         self._interval_ms = interval_ms
         self._by_time = by_time
@@ -86,7 +106,9 @@ class LakeSource(Source):
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> SplitEnumerator[LakeSplit]:
-        return LakeEnumerator(context, self.history(), self._interval_ms, self._by_time, restored)
+        return LakeEnumerator(
+            context, self.history(), self._interval_ms, self._by_time, restored, self._part_bytes
+        )
 
     def create_reader(self, context: SourceReaderContext) -> SourceReader[LakeSplit]:
         return LakeReader(context, self.row_type)
@@ -110,6 +132,7 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         interval_ms: see `LakeSource`.
         by_time: see `LakeSource`.
         restored: what `snapshot_state` gave.
+        part_bytes: see `LakeSource`.
     """
 
     def __init__(
@@ -119,8 +142,10 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         interval_ms: int | None,
         by_time: bool = False,
         restored: Any = None,
+        part_bytes: int | None = None,
     ) -> None:
         self._context = context
+        self._part_bytes = part_bytes
         self._history = history
         self._interval_ms = interval_ms
         self._by_time = by_time
@@ -146,24 +171,21 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
             raise error
         assert growth is not None
         self._seen = growth.seen
-        files = [
-            one if index else replace(one, begins_commit=True)
-            for commit in growth.commits
-            for index, one in enumerate(commit)
-        ]
-        self._left.extend(self._cut(files))
-        if self._by_time and files:
+        part_bytes = self._part_bytes or self._shared_bytes(growth)
+        for commit in filter(None, growth.commits):
+            first, *others = [part for one in commit for part in _parts(one, part_bytes)]
+            self._left += [replace(first, begins_commit=True), *others]
+        if self._by_time and any(growth.commits):
             self._left = deque(sorted(self._left, key=lambda one: one.earliest_ms))
         self._complete = self._interval_ms is None
         self._serve()
 
-    def _cut(self, files: Sequence[LakeSplit]) -> Sequence[LakeSplit]:
-        """Files as they are, or in parts, where their order does not matter."""
+    def _shared_bytes(self, growth: Growth) -> int | None:
+        """The size of parts that keep all readers busy; None where the order of rows matters."""
         readers = self._context.parallelism
         if not self._context.batch or readers == 1:
-            return files
-        part_bytes = split_bytes(sum([one.end for one in files]), readers)
-        return [part for one in files for part in _parts(one, part_bytes)]
+            return None
+        return split_bytes(sum([one.end for files in growth.commits for one in files]), readers)
 
     def _serve(self) -> None:
         for reader in list(self._asking):
@@ -203,8 +225,10 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         return tuple(_State(list(self._left), self._seen, self._complete, self._reached_ms))
 
 
-def _parts(split: LakeSplit, part_bytes: int) -> list[LakeSplit]:
-    """A file as parts of about so many bytes."""
+def _parts(split: LakeSplit, part_bytes: int | None) -> list[LakeSplit]:
+    """A file as parts of about so many bytes; None: as it is."""
+    if part_bytes is None:
+        return [split]
     count = max((split.end + part_bytes // 2) // part_bytes, 1)
     bounds = [split.end * number // count for number in range(count + 1)]
     return [

@@ -6,6 +6,7 @@ Packages add others by entry points of the group `flowyarn.connectors`.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import cache
 from typing import Any, Final
 
@@ -73,6 +74,17 @@ def check(table: TableDescriptor) -> None:
         SqlError, ConfigurationError: something is.
     """
     _connector(table.connector).check(table)
+
+
+def hinted(table: TableDescriptor, options: Mapping[str, str]) -> TableDescriptor:
+    """A table with the options of a hint in place of its own.
+
+    Raises:
+        SqlError: its connector does not have one of them.
+    """
+    changed = replace(table, options={**table.options, **options})
+    _connector(table.connector).check_keys(changed, options)
+    return changed
 
 
 def gives_changes(table: TableDescriptor) -> bool:
@@ -146,6 +158,8 @@ def _in_parallel(sink: DataStreamSink, rows: DataStream, table: TableDescriptor)
     """As the table says; else rows stay where they are, and so in their order."""
     if SINK_PARALLELISM in table.options:
         sink.set_parallelism(int(table.options[SINK_PARALLELISM]))
+    elif sink._transformation.parallelism is not None:
+        return sink  # an option of the connector's own has said it
     elif (parallelism := parallelism_behind(rows._transformation)) is not None:
         sink.set_parallelism(parallelism)
     return sink

@@ -82,15 +82,7 @@ class Connector:
         Raises:
             SqlError: one is unknown or missing.
         """
-        begins = tuple([one for one in self.options if one.endswith(".")])
-        own = [*self.options, *self.format_options(table)]
-        for key in table.options:
-            if key not in (*own, *OF_ALL) and not (begins and key.startswith(begins)):
-                raise SqlError(
-                    f"the connector {self.name} has no option {key!r}",
-                    detail=f"it has {', '.join(sorted(own)) or 'none'}",
-                    hint=nearest(key, own),
-                )
+        self.check_keys(table, table.options)
         missing = [key for key in self.required if key not in table.options]
         if missing:
             raise SqlError(f"the connector {self.name} needs the option {missing[0]!r}")
@@ -100,6 +92,22 @@ class Connector:
             raise SqlError(f"{SINK_PARALLELISM} is a number above 0, not {subtasks!r}")
         if table.schema.metadata:
             self.check_metadata(table)
+
+    def check_keys(self, table: TableDescriptor, keys: Collection[str]) -> None:
+        """Say which of some options of a table there is not.
+
+        Raises:
+            SqlError: one is unknown.
+        """
+        begins = tuple([one for one in self.options if one.endswith(".")])
+        own = [*self.options, *self.format_options(table)]
+        for key in keys:
+            if key not in (*own, *OF_ALL) and not (begins and key.startswith(begins)):
+                raise SqlError(
+                    f"the connector {self.name} has no option {key!r}",
+                    detail=f"it has {', '.join(sorted(own)) or 'none'}",
+                    hint=nearest(key, own),
+                )
 
     def format_options(self, table: TableDescriptor) -> Sequence[str]:
         """The keys of the options that the table's formats have.

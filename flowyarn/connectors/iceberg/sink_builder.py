@@ -1,0 +1,188 @@
+"""Makes a sink of Flink's write options, for SQL and for programs alike."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, Self
+
+from flowyarn.connectors.base import Sink
+from flowyarn.connectors.iceberg.catalog import TableLoader
+from flowyarn.connectors.iceberg.committer import MAIN
+from flowyarn.connectors.lake.upserts import keyed
+from flowyarn.errors import ConfigurationError
+from flowyarn.records.data_types import RowType
+from flowyarn.system.text import nearest
+
+if TYPE_CHECKING:
+    from pyiceberg.table import Table
+
+UPSERT, _DISTRIBUTION = "upsert-enabled", "distribution-mode"
+_OVERWRITE, _BRANCH, _PARALLELISM = "overwrite-enabled", "branch", "write-parallelism"
+#: Options of writers -> the properties of the table that they replace.
+PROPERTIES: Final = {
+    "target-file-size-bytes": "write.target-file-size-bytes",
+    "compression-codec": "write.parquet.compression-codec",
+    "write-format": "write.format.default",
+    UPSERT: "write.upsert.enabled",
+    _DISTRIBUTION: "write.distribution-mode",
+}
+#: All options of writers.
+OPTIONS: Final = (*PROPERTIES, _OVERWRITE, _BRANCH, _PARALLELISM)
+
+
+class SinkBuilder:
+    """Configures a sink. What it is not told, the table's properties say.
+
+    Args:
+        stream: of Rows.
+        new_sink: the class `IcebergSink`.
+    """
+
+    def __init__(self, stream: Any, new_sink: Callable[..., Sink]) -> None:
+        self._stream = stream
+        self._new_sink = new_sink
+        self._loader: TableLoader | None = None
+        self._options: dict[str, str] = {}
+        self._keys: Sequence[str] = ()
+        self._merged_type: RowType | None = None
+        self._named: Mapping[str, Any] = {}
+
+    def table_loader(self, new_table_loader: TableLoader) -> Self:
+        """Say which table."""
+        self._loader = new_table_loader
+        return self
+
+    def set(self, property: str, value: str) -> Self:
+        """Set one of `OPTIONS`, or a property `write.*` in place of the table's.
+
+        Raises:
+            ConfigurationError: it is neither.
+        """
+        if property not in OPTIONS and not property.startswith("write."):
+            raise ConfigurationError(
+                f"an Iceberg sink has no option {property!r}",
+                detail=f"it has {', '.join(OPTIONS)}, write.*",
+                hint=nearest(property, OPTIONS),
+            )
+        self._options[PROPERTIES.get(property, property)] = str(value)
+        return self
+
+    def set_all(self, properties: Mapping[str, str]) -> Self:
+        """`set` for each of them."""
+        for key, value in properties.items():
+            self.set(key, value)
+        return self
+
+    def equality_field_columns(self, columns: Sequence[str]) -> Self:
+        """Say by which columns `upsert` finds older rows; by default by the table's key."""
+        self._keys = columns
+        return self
+
+    def upsert(self, enabled: bool) -> Self:
+        """Let a row take the place of the older one with the same key."""
+        return self.set(UPSERT, str(enabled))
+
+    def overwrite(self, new_overwrite: bool, partition: Mapping[str, Any] | None = None) -> Self:
+        """Replace the partitions that get rows, or a table that has none; in batch mode.
+
+        Args:
+            new_overwrite: whether to.
+            partition: the values of one that is replaced even if it gets no row.
+        """
+        self._named = partition or {}
+        return self.set(_OVERWRITE, str(new_overwrite))
+
+    def distribution_mode(self, mode: str) -> Self:
+        """`hash`: one subtask writes a partition; `none`: rows stay where they are."""
+        return self.set(_DISTRIBUTION, mode)
+
+    def write_parallelism(self, new_write_parallelism: int) -> Self:
+        """How many subtasks write."""
+        return self.set(_PARALLELISM, str(new_write_parallelism))
+
+    def to_branch(self, branch: str) -> Self:
+        """Write to this branch; a new one begins as `main` is."""
+        return self.set(_BRANCH, branch)
+
+    def merge_schema(self, row_type: RowType) -> Self:
+        """Give the table those of these columns that it lacks, when the job starts."""
+        self._merged_type = row_type
+        return self
+
+    def append(self) -> Any:
+        """Add the sink to the stream.
+
+        Raises:
+            ConfigurationError: no table was named, or no key; or an option is wrong.
+            InputError: there is no such table.
+        """
+        if self._loader is None:
+            raise ConfigurationError(
+                "the sink does not know its table", hint="table_loader(TableLoader...)"
+            )
+        table, options = self._loader.load(), self._options
+        keys = self._upsert_keys(table)
+        overwrites = self._named if _is_on(options, _OVERWRITE) else None
+        branch = options.get(_BRANCH, MAIN)
+        if branch in table.refs() and table.refs()[branch].snapshot_ref_type != "branch":
+            raise ConfigurationError(f"{branch!r} of {self._loader} is a tag, and no branch")
+        if branch != MAIN and not table.snapshots():  # pyiceberg would refuse each commit
+            raise ConfigurationError(
+                f"{self._loader} has no snapshot from which the branch {branch!r} could begin",
+                hint=f"write to {MAIN} first",
+            )
+        subtasks = options.get(_PARALLELISM, "1")
+        if not subtasks.isdecimal() or not int(subtasks):
+            raise ConfigurationError(f"{_PARALLELISM} is a number above 0, not {subtasks!r}")
+        sink = self._new_sink(self._loader, options, keys, self._merged_type, overwrites, branch)
+        by = keys or self._hashed(table)
+        added = (keyed(self._stream, by) if by else self._stream).sink_to(sink)
+        return added.set_parallelism(int(subtasks)) if _PARALLELISM in options else added
+
+    def _upsert_keys(self, table: Table) -> tuple[str, ...]:
+        """The columns by which older rows are found; none if rows are only added."""
+        if not _is_on({**table.properties, **self._options}, PROPERTIES[UPSERT]):
+            if self._keys:
+                raise ConfigurationError(
+                    "equality_field_columns has no effect without upsert", hint="upsert(True)"
+                )
+            return ()
+        schema = table.schema()
+        keys = tuple(self._keys or map(schema.find_column_name, schema.identifier_field_ids))
+        if not keys:
+            raise ConfigurationError(
+                f"{UPSERT} needs a primary key, and {self._loader} has none",
+                hint="PRIMARY KEY (column) NOT ENFORCED, or equality_field_columns([...])",
+            )
+        return tuple(map(str, keys))
+
+    def _hashed(self, table: Table) -> list[str]:
+        """The columns by which rows are sent to writers. They only decide how many files there are.
+
+        Of a table's own property what cannot be done is left out, as Flink does with `range`.
+        """
+        from pyiceberg.transforms import IdentityTransform
+
+        key = PROPERTIES[_DISTRIBUTION]
+        mode = {**table.properties, **self._options}.get(key, "none").lower()
+        there = self._stream.get_type().get_field_names()
+        fields = table.spec().fields
+        plain = [one.source_id for one in fields if isinstance(one.transform, IdentityTransform)]
+        names = [str(one) for one in map(table.schema().find_column_name, plain) if one in there]
+        is_asked_for = mode != table.properties.get(key, "none").lower()
+        if is_asked_for and mode not in ("none", "hash"):
+            raise ConfigurationError(f"{_DISTRIBUTION} is one of none, hash, not {mode!r}")
+        if is_asked_for and mode == "hash" and fields and not names:
+            raise ConfigurationError(
+                f"{_DISTRIBUTION} hash goes by columns, and {self._loader} is divided by "
+                f"{fields[0].transform} of one",
+                hint="key_by before the sink can do the same",
+            )
+        return names if mode == "hash" else []
+
+
+def _is_on(options: Mapping[str, str], key: str) -> bool:
+    text = options.get(key, "false")
+    if text.lower() not in ("true", "false"):
+        raise ConfigurationError(f"{key} is true or false, not {text!r}")
+    return text.lower() == "true"

@@ -1,0 +1,218 @@
+"""The options that people bring from Flink's connectors: each does what it says, or is refused."""
+
+from __future__ import annotations
+
+import datetime
+from itertools import islice
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pyarrow as pa
+import pytest
+from deltalake import write_deltalake
+from iceberg import SCHEMA, TYPE, ids, new_catalog, new_table
+from pyarrow import parquet
+
+from flowyarn.common import Row
+from flowyarn.connectors.iceberg.history import Reading, Snapshots, StreamingStartingStrategy
+from flowyarn.datastream import RuntimeExecutionMode, StreamExecutionEnvironment
+from flowyarn.datastream.connectors.iceberg import IcebergSink, IcebergSource, TableLoader
+from flowyarn.errors import FlowyarnError
+from flowyarn.hadoop import site_files
+from flowyarn.table import EnvironmentSettings, TableEnvironment
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg"),
+]
+
+
+@pytest.fixture
+def orders(tmp_path: Path) -> TableLoader:
+    """With a property that no engine knows, as Spark and Trino leave them."""
+    return new_table(new_catalog(tmp_path), owner="somebody")
+
+
+def session(orders: TableLoader, **more: str) -> TableEnvironment:
+    """One that has the table as `lake.sales.orders`; `_` in the names of options stands for `-`."""
+    options = {"type": "iceberg", **orders.catalog.options}
+    options |= {key.replace("_", "-"): one for key, one in more.items()}
+    if "catalog-impl" in options:
+        del options["catalog-type"]
+    tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
+    tables.get_config().set("parallelism.default", "1")
+    given = ", ".join([f"'{key}' = '{one}'" for key, one in options.items()])
+    tables.execute_sql(f"CREATE CATALOG lake WITH ({given})")
+    tables.execute_sql("USE lake.sales")
+    return tables
+
+
+def found(
+    tables: TableEnvironment, table: str, hint: str = "", count: int | None = None
+) -> list[int]:
+    options = f"/*+ OPTIONS({hint}) */" if hint else ""
+    with tables.execute_sql(f"SELECT id FROM {table} {options}").collect() as rows:
+        return sorted([row[0] for row in islice(rows, count)])
+
+
+def append(orders: TableLoader, *numbers: int, **more: Any) -> int:
+    """Commit rows; gives the snapshot."""
+    table = orders.load()
+    table.append(
+        pa.Table.from_pylist(
+            [{"id": one, "at": datetime.datetime(2024, 1, 1)} for one in numbers], SCHEMA
+        ),
+        **more,
+    )
+    return table.snapshots()[-1].snapshot_id
+
+
+def test_a_catalog_as_icebergs_guide_defines_it(
+    orders: TableLoader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    append(orders, 1)
+    monkeypatch.delenv("HADOOP_CONF_DIR", raising=False)
+    usual = {"clients": "5", "property_version": "1", "cache_enabled": "false"}
+    jdbc = "org.apache.iceberg.jdbc.JdbcCatalog"
+    tables = session(orders, **usual, catalog_impl=jdbc, hadoop_conf_dir=str(tmp_path))
+    assert found(tables, "orders") == [1]
+    (tmp_path / "core-site.xml").write_bytes(site_files.content({"fs.defaultFS": "hdfs://ours"}))
+    for options, message in (
+        ({"hadoop_conf_dir": str(tmp_path)}, "names the HDFS hdfs://ours, and HADOOP_CONF_DIR"),
+        ({"catalog_impl": "org.example.Catalog"}, "one of hadoop, hive, jdbc, rest"),
+        ({"property_version": "2"}, "only the property-version 1"),
+        ({"s3.endpoint": "http://127.0.0.1:9000"}, "cannot be said of a catalog"),
+    ):
+        with pytest.raises(FlowyarnError, match=message):
+            session(orders, **options)
+    monkeypatch.setenv("HADOOP_CONF_DIR", str(tmp_path))
+    assert found(session(orders, hadoop_conf_dir=str(tmp_path)), "orders") == [1]
+
+
+def test_unknown_options_are_refused_but_not_the_tables_own(orders: TableLoader) -> None:
+    append(orders, 1)
+    tables = session(orders)
+    with pytest.raises(FlowyarnError, match="has no option 'snapshot_id'") as caught:
+        found(tables, "orders", "'snapshot_id' = '1'")
+    assert "snapshot-id" in str(caught.value.hint)
+    with pytest.raises(FlowyarnError, match="has no option 'upsert'"):
+        tables.execute_sql("INSERT INTO orders /*+ OPTIONS('upsert' = 'true') */ (id) VALUES (1)")
+    with pytest.raises(FlowyarnError, match="needs a primary key"):
+        hint = "/*+ OPTIONS('upsert-enabled' = 'true') */"
+        tables.execute_sql(f"INSERT INTO orders {hint} (id) VALUES (1)")
+    tables.execute_sql(
+        "CREATE TEMPORARY TABLE timed (WATERMARK FOR at AS at) "
+        "WITH ('streaming' = 'true') LIKE orders"
+    )
+    assert found(tables, "timed", count=1) == [1]
+
+
+def test_a_branch_is_written_and_followed(orders: TableLoader) -> None:
+    tables, audit = session(orders), "'branch' = 'audit'"
+    with pytest.raises(FlowyarnError, match="no snapshot from which the branch 'audit' could"):
+        tables.execute_sql(f"INSERT INTO orders /*+ OPTIONS({audit}) */ (id) VALUES (1)")
+    first = append(orders, 1)
+    orders.load().manage_snapshots().create_tag(first, "first").commit()
+    for number in (2, 3):
+        insert = f"INSERT INTO orders /*+ OPTIONS({audit}) */ (id) VALUES ({number})"
+        tables.execute_sql(insert).wait()
+        append(orders, number * 10)
+    assert ids(orders) == [1, 20, 30]
+    assert found(tables, "orders", audit) == [1, 2, 3]
+    assert found(tables, "orders", f"{audit}, 'streaming' = 'true', 'start-tag' = 'first'", 3) == [
+        1,
+        2,
+        3,
+    ]
+    with pytest.raises(FlowyarnError, match="is a tag, and no branch"):
+        tables.execute_sql("INSERT INTO orders /*+ OPTIONS('branch' = 'first') */ (id) VALUES (4)")
+
+
+def test_where_reading_begins_and_ends(orders: TableLoader) -> None:
+    for number in range(1, 5):
+        snapshot_id = append(orders, number)
+        orders.load().manage_snapshots().create_tag(snapshot_id, f"t{number}").commit()
+    assert found(session(orders), "orders", "'start-tag' = 't1', 'end-tag' = 't3'") == [2, 3]
+    strategy = StreamingStartingStrategy.INCREMENTAL_FROM_LATEST_SNAPSHOT_EXCLUSIVE
+    history = Snapshots(orders, ["id"], Reading(interval_ms=1, strategy=strategy), None)
+    assert history.since(None) == (snapshot_id, [])
+
+
+def test_a_file_is_read_in_parts(tmp_path: Path) -> None:
+    orders = new_table(new_catalog(tmp_path), **{"write.parquet.row-group-limit": "1000"})
+    append(orders, *range(10_000))
+    env = StreamExecutionEnvironment.create_local_environment(1)
+    source = IcebergSource.for_row_data().table_loader(orders).split_size(4_000).build()
+    with env.from_source(source, None, "orders").execute_and_collect() as rows:
+        assert [row.id for row in rows] == list(range(10_000))
+    parts: list[Any] = []
+    context: Any = SimpleNamespace(
+        parallelism=1,
+        batch=False,
+        call_async=lambda work, handler, period_ms: handler(work(), None),
+        assign_split=lambda split, reader: parts.append(split),
+    )
+    enumerator = source.create_enumerator(context)
+    enumerator.start()
+    for _ in range(3):
+        enumerator.handle_split_request(0)
+    assert [one.begins_commit for one in parts] == [True, False, False]
+    assert all(3_000 < one.end - one.start < 5_000 for one in parts)
+
+
+@pytest.mark.parametrize(
+    ("properties", "hint", "files"),
+    [
+        ({}, "'write-parallelism' = '1'", 2),
+        ({}, "'write-parallelism' = '2'", 4),
+        ({"write.distribution-mode": "hash"}, "'write-parallelism' = '2'", 2),
+    ],
+)
+def test_how_many_subtasks_write_a_partition(
+    properties: dict[str, str], hint: str, files: int, tmp_path: Path
+) -> None:
+    orders = new_table(new_catalog(tmp_path), **properties)
+    with orders.load().update_spec() as spec:
+        spec.add_identity("name")
+    tables = session(orders)
+    tables.execute_sql(
+        "CREATE TEMPORARY TABLE numbers (id BIGINT) WITH ('connector' = 'datagen', "
+        "'fields.id.kind' = 'sequence', 'fields.id.start' = '0', 'fields.id.end' = '19999', "
+        "'rows-per-second' = '1000000')"
+    )
+    query = "SELECT id, CAST(MOD(id / 3, 2) AS STRING) FROM numbers"
+    tables.execute_sql(f"INSERT INTO orders /*+ OPTIONS({hint}) */ (id, name) {query}").wait()
+    assert ids(orders) == list(range(20_000))
+    assert len(orders.load().scan().plan_files()) == files
+
+
+def test_a_program_says_what_a_hint_says(orders: TableLoader) -> None:
+    def write(numbers: list[int], **options: str) -> None:
+        env = StreamExecutionEnvironment.create_local_environment(1)
+        env.set_runtime_mode(RuntimeExecutionMode.BATCH)
+        rows = [Row(id=one, name="x", at=None, day=None) for one in numbers]
+        sink = IcebergSink.for_row_data(env.from_collection(rows, TYPE)).table_loader(orders)
+        sink.set_all({key.replace("_", "-"): one for key, one in options.items()}).append()
+        env.execute()
+
+    write([1, 2])
+    write([3], overwrite_enabled="true", compression_codec="gzip")
+    assert ids(orders) == [3]
+    [task] = orders.load().scan().plan_files()
+    footer = parquet.read_metadata(task.file.file_path.removeprefix("file://"))
+    assert footer.row_group(0).column(0).compression == "GZIP"
+    with pytest.raises(FlowyarnError, match="no option 'overwrite'"):
+        write([4], overwrite="true")
+
+
+def test_delta_as_its_guide_to_flink_has_it(tmp_path: Path) -> None:
+    for number in (1, 2):
+        write_deltalake(tmp_path, pa.table({"id": [number]}), mode="append")
+    tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
+    tables.get_config().set("parallelism.default", "1")
+    run = tables.execute_sql
+    run("CREATE CATALOG delta WITH ('type' = 'delta-catalog', 'catalog-type' = 'in-memory')")
+    run("USE CATALOG delta")
+    run(f"CREATE TABLE t (id BIGINT) WITH ('connector' = 'delta', 'table-path' = '{tmp_path}')")
+    assert found(tables, "t", "'mode' = 'streaming', 'startingVersion' = 'latest'", 1) == [2]

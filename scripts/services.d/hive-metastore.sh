@@ -2,113 +2,195 @@
 # scripts/services.
 #
 # Its own data are in Derby, in $home/data. Tables are where who makes them says; those of which nothing
-# is said lie in $home/data/warehouse, which everybody on this machine may read and change.
+# is said lie in $home/data/warehouse, which everybody on this machine may read and change. Hive 4 has a
+# PostgreSQL of its own instead: on Derby it hangs for minutes when two clients ask for locks at once.
 #
-# HIVE_KERBEROS names the data folder of the service kerberos, when both are started: then it wants a
-# ticket, that of $HIVE_KERBEROS/flow.keytab, say, or a delegation token. With core-site.xml and hdfs-site.xml
-# in that folder, tables may lie on that HDFS.
-HIVE_VERSION="${HIVE_VERSION:-3.1.3}"
-lib="$programs/hive-metastore-$HIVE_VERSION"
+# With --kerberos it wants a ticket of the service kerberos, which is started with it, or a delegation token.
+# --kerberos=FOLDER is for another KDC, whose krb5.conf and hive.keytab are there; with core-site.xml and
+# hdfs-site.xml beside them, tables may lie on that HDFS. HIVE_TOKEN_SECONDS is how long a token lasts that
+# nobody renews. All this and HIVE_VERSION are kept with the data: later commands need none of it.
+own_realm="$root/kerberos/data"
+case "$kerberos_flag" in
+    --kerberos) wanted_realm="$own_realm" ;;
+    --kerberos=*) wanted_realm="$(readlink -m "${kerberos_flag#*=}")" ;;
+    *) wanted_realm="" ;;
+esac
+realm="$wanted_realm"
+version="${HIVE_VERSION:-3.1.3}"
+if [ -d "$home/data" ] && { [ -z "$fresh" ] || pid >/dev/null; }; then
+    realm="$(cat "$home/data/realm" 2>/dev/null || true)"
+    version="$(cat "$home/data/version" 2>/dev/null || echo 3.1.3)"
+fi
+lib="$programs/hive-metastore-$version"
 krb5=()
-if [ -n "${HIVE_KERBEROS:-}" ]; then
-    krb5=("-Djava.security.krb5.conf=$HIVE_KERBEROS/krb5.conf"
+if [ -n "$realm" ]; then
+    krb5=("-Djava.security.krb5.conf=$realm/krb5.conf"
         --add-exports=java.security.jgss/sun.security.krb5=ALL-UNNAMED)
 else
     user=nobody  # Java's login wants one with a name
 fi
 port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 19083)}"
 
-address() { echo "thrift://127.0.0.1:$port, 'hive-conf-dir' = '$home/data/conf'"; }
+address() { echo "Hive $version, thrift://127.0.0.1:$port, 'hive-conf-dir' = '$home/data/conf'"; }
+
+advice() {
+    if [ "$realm" != "$own_realm" ]; then return; fi
+    say "It wants a Kerberos ticket. Get one:"
+    say "    export KRB5_CONFIG=$realm/krb5.conf"
+    say "    kinit -kt $realm/flow.keytab flow"
+    say "The KDC is a service of its own: scripts/services stop kerberos"
+}
+
+# database ACTION: for Hive 4's PostgreSQL.
+database() { FLOW_SERVICES_DIR="$home" "$scripts/services" "$@" postgresql >/dev/null; }
+
+after_stop() { database stop; }
+
+before_start() {
+    local anew="to begin without its tables: scripts/services stop $name; scripts/services start --new $name"
+    [[ "${HIVE_VERSION:-$version}" =~ ^(2\.3|3\.1|4\.0)\.[0-9]+$ ]] ||
+        fail "HIVE_VERSION is 2.3.9, 3.1.3 or 4.0.1, not $HIVE_VERSION"
+    [ "${HIVE_VERSION:-$version}" = "$version" ] ||
+        fail "the data in $home are those of Hive $version, not $HIVE_VERSION" "$anew"
+    [ "${wanted_realm:-$realm}" = "$realm" ] ||
+        fail "the data in $home were made ${realm:+for the realm in }${realm:-without Kerberos}" "$anew $kerberos_flag"
+    if [[ "$version" = 4.* ]] && ! pid >/dev/null; then
+        if [ -n "$fresh" ] || [ ! -d "$home/data" ]; then
+            database stop
+            FLOW_SERVICES_PORT=$((port + 2)) database start --new
+        else
+            FLOW_SERVICES_PORT="" database start
+        fi
+        database_port="$(cat "$home/postgresql/data/port")"
+        database_password="$(cat "$home/postgresql/password")"
+    fi
+    if [ "$realm" != "$own_realm" ]; then return; fi
+    # A KDC that has data knows its port. A new one gets the one after ours, or its default.
+    local kdc_port=""
+    if [ -n "${FLOW_SERVICES_PORT:-}" ] && [ ! -d "$realm" ]; then kdc_port=$((port + 1)); fi
+    FLOW_SERVICES_PORT="$kdc_port" "$scripts/services" start kerberos
+}
 
 java=(java "${krb5[@]}" -Xms64m -Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Xshare:auto
     --add-opens=java.base/java.lang=ALL-UNNAMED --add-opens=java.base/java.net=ALL-UNNAMED
     -Dlog4j.configurationFile="$home/data/log4j2.properties" -Dderby.stream.error.file=/dev/null
     -Dderby.storage.fileSyncTransactionLog=false -cp "$home/data/conf:$lib/lib/*")
 
+dependencies() {
+    # From Hive 3 on an archive has the scripts that make the database, and everything but Hadoop.
+    local archive="<type>tar.gz</type><classifier>bin</classifier>$(without '*')"
+    case "$version" in
+    2.*)
+        dependency "org.apache.hive:hive-metastore:$version" "$(without org.apache.hadoop org.apache.hbase \
+            co.cask.tephra org.apache.parquet org.eclipse.jetty.aggregate org.eclipse.jetty.orbit tomcat org.apache.zookeeper)"
+        dependency commons-logging:commons-logging:1.2  # Hadoop's is too new for this Log4j
+        dependency "org.apache.hive:hive-exec:$version" "<classifier>core</classifier>$(without '*')" ;;
+    3.*) dependency "org.apache.hive:hive-standalone-metastore:$version" "$archive" ;;
+    4.*) dependency "org.apache.hive:hive-standalone-metastore-server:$version" "$archive" ;;
+    esac
+    dependency org.apache.hadoop:hadoop-client-runtime:3.4.2
+    # What Hive takes for granted, and this Hadoop has under other names.
+    dependency commons-collections:commons-collections:3.2.2
+    dependency javax.servlet:javax.servlet-api:3.1.0
+    dependency commons-io:commons-io:2.16.1
+    if [[ "$version" = 4.* ]]; then
+        dependency org.apache.httpcomponents:httpclient:4.5.13
+        dependency com.google.code.gson:gson:2.9.0
+        dependency org.apache.hadoop:hadoop-hdfs:3.4.2 "$(without '*')"
+    else
+        dependency commons-codec:commons-codec:1.17.1
+        dependency commons-cli:commons-cli:1.2
+    fi
+}
+
 install() {
-    need java default-jre-headless
+    install_on_loopback
     if [ -d "$lib" ]; then return; fi
-    need mvn maven
-    say "fetching Hive's Metastore $HIVE_VERSION (once, 80 MB) ..."
-    # The archive has the scripts that make its database, and everything but Hadoop.
-    cat > "$programs/hive-pom.xml" <<POM
-<project xmlns="http://maven.apache.org/POM/4.0.0">
-  <modelVersion>4.0.0</modelVersion>
-  <groupId>flowyarn</groupId><artifactId>hive-metastore</artifactId><version>1</version><packaging>pom</packaging>
-  <dependencies>
-    <dependency>
-      <groupId>org.apache.hive</groupId><artifactId>hive-standalone-metastore</artifactId>
-      <version>$HIVE_VERSION</version><type>tar.gz</type><classifier>bin</classifier>
-      <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>
-    </dependency>
-    <dependency>
-      <groupId>org.apache.hadoop</groupId><artifactId>hadoop-client-runtime</artifactId><version>3.4.2</version>
-    </dependency>
-    <!-- What Hive takes for granted, and this Hadoop has under other names. -->
-    <dependency><groupId>commons-codec</groupId><artifactId>commons-codec</artifactId><version>1.17.1</version></dependency>
-    <dependency><groupId>commons-cli</groupId><artifactId>commons-cli</artifactId><version>1.2</version></dependency>
-    <dependency>
-      <groupId>commons-collections</groupId><artifactId>commons-collections</artifactId><version>3.2.2</version>
-    </dependency>
-    <dependency><groupId>commons-io</groupId><artifactId>commons-io</artifactId><version>2.16.1</version></dependency>
-  </dependencies>
-</project>
-POM
-    rm -rf "$lib.part"
-    mvn -q -B -Dstyle.color=never -f "$programs/hive-pom.xml" dependency:copy-dependencies -DincludeScope=runtime \
-        -DoutputDirectory="$lib.part/lib" || fail "Maven could not fetch Hive's Metastore"
-    tar -xzf "$lib.part/lib/hive-standalone-metastore-$HIVE_VERSION-bin.tar.gz" -C "$lib.part" --strip-components=1
-    rm "$lib.part/lib/"*.tar.gz
+    say "fetching Hive's Metastore $version (once, about 100 MB) ..."
+    fetch_jars "$lib.part" "$(dependencies)"
+    if [[ "$version" != 2.* ]]; then
+        tar -xzf "$lib.part/lib/"*-bin.tar.gz -C "$lib.part" --strip-components=1
+        rm "$lib.part/lib/"*.tar.gz
+    fi
     mv "$lib.part" "$lib"
 }
 
 property() { echo "<property><name>$1</name><value>$2</value></property>"; }
 
-# kerberos PREFIX: the keys, with that beginning, by which the server proves who it is.
-kerberos() {
-    if [ -z "${HIVE_KERBEROS:-}" ]; then return; fi
-    property "$1.sasl.enabled" true
-    property "$1.kerberos.principal" hive/127.0.0.1@FLOW.TEST
-    property "$1.kerberos.keytab.file" "$HIVE_KERBEROS/hive.keytab"
+# What clients have to know. All versions understand these names.
+for_clients() {
+    property hive.metastore.uris "thrift://127.0.0.1:$port"
+    property hive.metastore.warehouse.dir "file://$home/data/warehouse"
+    if [ -z "$realm" ]; then return; fi
+    property hive.metastore.sasl.enabled true
+    property hive.metastore.kerberos.principal hive/127.0.0.1@FLOW.TEST
+}
+
+for_server() {
+    if [[ "$version" = 4.* ]]; then
+        property javax.jdo.option.ConnectionURL "jdbc:postgresql://127.0.0.1:$database_port/flow"
+        property javax.jdo.option.ConnectionDriverName org.postgresql.Driver
+        property javax.jdo.option.ConnectionUserName flow
+        property javax.jdo.option.ConnectionPassword "$database_password"
+    else
+        property javax.jdo.option.ConnectionURL "jdbc:derby:;databaseName=$home/data/tables;create=true"
+        property javax.jdo.option.ConnectionDriverName org.apache.derby.jdbc.EmbeddedDriver
+    fi
+    local token_ms=$((${HIVE_TOKEN_SECONDS:-86400} * 1000))
+    if [ -n "$realm" ]; then property hive.metastore.kerberos.keytab.file "$realm/hive.keytab"; fi
+    if [[ "$version" = 2.* ]]; then
+        property datanucleus.schema.autoCreateAll true
+        property hive.metastore.schema.verification false
+        property hive.cluster.delegation.token.renew-interval "$token_ms"
+        return
+    fi
+    property metastore.task.threads.always org.apache.hadoop.hive.metastore.events.EventCleanerTask
+    property metastore.expression.proxy org.apache.hadoop.hive.metastore.DefaultPartitionExpressionProxy
+    property metastore.event.db.notification.api.auth false
+    property hive.cluster.delegation.token.store.class org.apache.hadoop.hive.metastore.security.MemoryTokenStore
+    property hive.cluster.delegation.token.renew-interval "${token_ms}ms"
+    if [[ "$version" = 4.* ]]; then
+        property metastore.task.threads.remote org.apache.hadoop.hive.metastore.events.EventCleanerTask
+    fi
+}
+
+# site FILE PROPERTIES: writes a file of the configuration.
+site() { echo "<configuration>$2</configuration>" > "$home/data/conf/$1"; }
+
+for_hadoop() {
+    property hadoop.security.authentication kerberos
+    property hadoop.rpc.protection "${HIVE_PROTECTION:-privacy}"
+}
+
+make_database() {
+    case "$version" in
+    2.*)  # Maven has no scripts for it. The server makes all tables by itself but those of locks.
+        echo 'class Locks { public static void main(String[] none) throws Exception {
+            org.apache.hadoop.hive.metastore.txn.TxnDbUtil.prepDb(new org.apache.hadoop.hive.conf.HiveConf());
+            } }' > "$home/data/Locks.java"
+        "${java[@]}" "$home/data/Locks.java" ;;
+    3.*) METASTORE_HOME="$lib" "${java[@]}" org.apache.hadoop.hive.metastore.tools.MetastoreSchemaTool \
+        -dbType derby -initSchema ;;
+    4.*) METASTORE_HOME="$lib" "${java[@]}" org.apache.hadoop.hive.metastore.tools.schematool.MetastoreSchemaTool \
+        -dbType postgres -initSchema ;;
+    esac
 }
 
 prepare() {
     local data="$home/data"
     echo "$port" > "$data/port"
+    echo "$version" > "$data/version"
+    echo "$realm" > "$data/realm"
     mkdir "$data/conf" "$data/warehouse"
     chmod 711 "$data"
     chmod 1777 "$data/warehouse"
-    # What clients read, and what only the server does.
-    {
-        echo "<configuration>"
-        property hive.metastore.uris "thrift://127.0.0.1:$port"
-        property hive.metastore.warehouse.dir "file://$data/warehouse"
-        kerberos hive.metastore
-        echo "</configuration>"
-    } > "$data/conf/hive-site.xml"
-    {
-        echo "<configuration>"
-        property metastore.thrift.uris "thrift://127.0.0.1:$port"
-        property metastore.warehouse.dir "file://$data/warehouse"
-        property javax.jdo.option.ConnectionURL "jdbc:derby:;databaseName=$data/tables;create=true"
-        property javax.jdo.option.ConnectionDriverName org.apache.derby.jdbc.EmbeddedDriver
-        property metastore.task.threads.always org.apache.hadoop.hive.metastore.events.EventCleanerTask
-        property metastore.expression.proxy org.apache.hadoop.hive.metastore.DefaultPartitionExpressionProxy
-        property metastore.event.db.notification.api.auth false
-        kerberos metastore
-        property hive.cluster.delegation.token.store.class \
-            org.apache.hadoop.hive.metastore.security.MemoryTokenStore
-        echo "</configuration>"
-    } > "$data/conf/metastore-site.xml"
-    if [ -n "${HIVE_KERBEROS:-}" ] && [ -f "$HIVE_KERBEROS/hdfs-site.xml" ]; then
-        cp "$HIVE_KERBEROS"/{core,hdfs}-site.xml "$data/conf"
-    elif [ -n "${HIVE_KERBEROS:-}" ]; then
-        {
-            echo "<configuration>"
-            property hadoop.security.authentication kerberos
-            property hadoop.rpc.protection "${HIVE_PROTECTION:-privacy}"
-            echo "</configuration>"
-        } > "$data/conf/core-site.xml"
+    site hive-site.xml "$(for_clients)"
+    (umask 077; site metastore-site.xml "$(for_server)")
+    if [[ "$version" = 2.* ]]; then site hive-site.xml "$(for_clients; for_server)"; fi  # it reads no other
+    if [ -n "$realm" ] && [ -f "$realm/hdfs-site.xml" ]; then
+        cp "$realm"/{core,hdfs}-site.xml "$data/conf"
+    elif [ -n "$realm" ]; then
+        site core-site.xml "$(for_hadoop)"
     fi
     cat > "$data/log4j2.properties" <<LOG
 rootLogger.level = warn
@@ -121,19 +203,19 @@ appender.stderr.target = SYSTEM_ERR
 appender.stderr.layout.type = PatternLayout
 appender.stderr.layout.pattern = %d %p %c{1}: %m%n
 LOG
-    METASTORE_HOME="$lib" "${java[@]}" org.apache.hadoop.hive.metastore.tools.MetastoreSchemaTool \
-        -dbType derby -initSchema
+    cd "$data"
+    make_database
 }
 
 run() {
     cd "$home/data"
-    exec "${java[@]}" org.apache.hadoop.hive.metastore.HiveMetaStore -p "$port"
+    exec "${java[@]}" "${on_loopback[@]}" org.apache.hadoop.hive.metastore.HiveMetaStore -p "$port"
 }
 
 # A port that is open is not enough: this asks for the databases, by Thrift, and one has to be there. (With
 # Kerberos it answers nobody without a ticket; there the port is opened last.)
 is_ready() {
-    if [ -n "${HIVE_KERBEROS:-}" ]; then (exec 8<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; return; fi
+    if [ -n "$realm" ]; then (exec 8<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; return; fi
     {
         exec 8<>"/dev/tcp/127.0.0.1/$port" &&
             printf '\x80\x01\0\x01\0\0\0\x11get_all_databases\0\0\0\x01\0' >&8 &&

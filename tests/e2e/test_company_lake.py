@@ -61,8 +61,7 @@ def company() -> Iterator[Company]:
         for name in names:
             shutil.copyfile(made.home / name, given / name.partition("/")[2])
         metastore = MetastoreServer("hive-metastore", folder)
-        metastore.use_kerberos(given)
-        metastore.start()
+        metastore.start(f"--kerberos={given}")
         try:
             made.alice.environ["HIVE_CONF_DIR"] = metastore.conf_dir
             (made.alice.work / "filling.py").write_text(FILLING)

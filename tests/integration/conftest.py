@@ -192,6 +192,12 @@ def metastore() -> Iterator[MetastoreServer]:
 
 
 @pytest.fixture(scope="session")
+def iceberg_rest() -> Iterator[Service]:
+    """A REST catalog: use databases of your own."""
+    yield from _service(Service, "iceberg-rest", "java", "mvn")
+
+
+@pytest.fixture(scope="session")
 def mariadb() -> Iterator[DatabaseServer]:
     """Use tables of your own."""
     yield from _service(DatabaseServer, "mariadb", "mariadbd")

@@ -25,8 +25,7 @@ pytestmark = pytest.mark.integration
 def server(realm: Path) -> Iterator[MetastoreServer]:
     with service_folder() as folder:
         server = MetastoreServer("hive-metastore", folder)
-        server.use_kerberos(realm)
-        server.start()
+        server.start(f"--kerberos={realm}")
         yield server
         server.stop()
 

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
+import sys
 from pathlib import Path
 
 import psutil
 import pytest
 from database_server import DatabaseServer
+from ports import free_port
 from services import SERVICES, Service, service_folder
 from stranger import as_stranger
 
@@ -55,3 +58,55 @@ def test_data_of_a_server_that_let_everybody_in_are_not_served() -> None:
         command = [str(SERVICES), "start", "redis"]
         done = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=100)
     assert done.returncode == 1 and "let everybody in" in done.stderr
+
+
+def _services(folder: Path, *words: str, **settings: str) -> subprocess.CompletedProcess[str]:
+    environ = {**os.environ, "FLOW_SERVICES_DIR": str(folder), **settings}
+    return subprocess.run(
+        [str(SERVICES), *words], env=environ, capture_output=True, text=True, timeout=300
+    )
+
+
+def _databases_as_told(told: str, folder: Path) -> str:
+    """The Metastore's databases, for a user who types the commands that `start` has printed."""
+    commands = [line for line in told.splitlines() if line.startswith("    ")]
+    (conf_dir,) = re.findall(r"'hive-conf-dir' = '(.*)'", told)
+    program = (
+        "from flowyarn.hadoop.metastore import *; "
+        f"print(*Metastore(MetastoreSettings.of('{conf_dir}')).databases())"
+    )
+    script = "\n".join([*commands, f'{sys.executable} -c "{program}"'])
+    environ = {**os.environ, "KRB5CCNAME": f"FILE:{folder}/tickets"}
+    return subprocess.check_output(["bash", "-ec", script], env=environ, text=True).strip()
+
+
+def test_one_command_starts_a_metastore_with_kerberos(tmp_path: Path) -> None:
+    """Later commands know that without being told."""
+    name = "hive-metastore"
+    with service_folder() as folder:
+        try:
+            port = str(free_port())
+            first = _services(folder, "start", name, "--kerberos", FLOW_SERVICES_PORT=port)
+            assert first.returncode == 0, first.stderr
+            assert _databases_as_told(first.stdout, tmp_path) == "default"
+            assert "kinit" in _services(folder, "status", name).stdout
+            other = _services(folder, "start", name, HIVE_VERSION="4.0.1")
+            assert other.returncode == 1 and "those of Hive 3.1.3, not 4.0.1" in other.stderr
+            for one in (name, "kerberos"):
+                assert "is stopped" in _services(folder, "stop", one).stdout
+            later = _services(folder, "start", name)
+            assert later.returncode == 0, later.stderr
+            assert _databases_as_told(later.stdout, tmp_path) == "default"
+        finally:
+            for one in (name, "kerberos"):
+                _services(folder, "stop", one)
+
+
+def test_kerberos_is_refused_where_it_would_have_no_effect(metastore: Service) -> None:
+    folder = metastore.folder.parent
+    done = _services(folder, "start", "hive-metastore", "--kerberos")
+    assert done.returncode == 1 and "were made without Kerberos" in done.stderr
+    assert not (folder / "kerberos").exists()
+    for words in (("start", "redis"), ("stop", "hive-metastore")):
+        done = _services(folder, *words, "--kerberos")
+        assert done.returncode == 1 and "usage:" in done.stderr

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from functools import cached_property
 from itertools import count
 from pathlib import Path
@@ -11,7 +12,7 @@ from typing import Any
 
 import pyarrow as pa
 from pyarrow import orc, parquet
-from services import Service
+from services import Service, service_folder
 
 from flowyarn.connectors.hive.storage import CLASSES
 from flowyarn.hadoop.metastore import Metastore, MetastoreSettings
@@ -29,9 +30,10 @@ class MetastoreServer(Service):
         """The folder of `hive-site.xml`."""
         return str(self.folder / "data" / "conf")
 
-    def use_kerberos(self, realm: Path) -> None:
-        """Believe whom a KDC believes: see scripts/services.d/kerberos.sh. Before `start`."""
-        self._environ["HIVE_KERBEROS"] = str(realm)
+    @property
+    def realm(self) -> Path:
+        """The folder of the KDC that `--kerberos` starts: see scripts/services.d/kerberos.sh."""
+        return self.folder.parent / "kerberos" / "data"
 
     @cached_property
     def client(self) -> Metastore:
@@ -46,6 +48,24 @@ class MetastoreServer(Service):
         name = f"d{next(self._numbers)}"
         self.client.create_database(Database(name, "", f"file://{folder}", {}))
         return name
+
+
+@contextmanager
+def running_metastore(has_kerberos: bool, **settings: str) -> Iterator[MetastoreServer]:
+    """A Metastore of a test's own, perhaps with a KDC.
+
+    Args:
+        settings: see scripts/services.d/hive-metastore.sh.
+    """
+    with service_folder() as folder, ExitStack() as stops:
+        if has_kerberos:  # on a port that is known to be free
+            kdc = Service("kerberos", folder)
+            kdc.start()
+            stops.callback(kdc.stop)
+        server = MetastoreServer("hive-metastore", folder)
+        server.start(*(["--kerberos"] if has_kerberos else []), **settings)
+        stops.callback(server.stop)
+        yield server
 
 
 def storage(form: str, location: str, columns: Sequence[tuple[str, str]], **serde: str) -> Storage:

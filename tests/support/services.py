@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
+import psutil
 from ports import free_port
 from processes import await_condition
 
@@ -58,8 +59,14 @@ class Service:
             "FLOW_SERVICES_PORT": str(self.port),
         }
 
-    def start(self) -> None:
-        self._run("start")
+    def start(self, *flags: str, **settings: str) -> str:
+        """Start it, and return what the user is told.
+
+        Args:
+            flags: of `scripts/services start`.
+            settings: variables of the environment, for this command only.
+        """
+        return self._run("start", *flags, **settings).stdout
 
     def stop(self) -> None:
         self._run("stop")
@@ -74,6 +81,12 @@ class Service:
         own = self.folder / "data" / "server.pid"  # where a launcher stands between
         os.kill(int(own.read_text()) if own.exists() else self._started, number)
 
+    @property
+    def hosts(self) -> set[str]:
+        """The addresses on which it listens."""
+        sockets = psutil.Process(self._started).net_connections()
+        return {one.laddr.ip for one in sockets if one.status == psutil.CONN_LISTEN}
+
     @cached_property
     def password(self) -> str:
         """Of the user flow, when it has been started."""
@@ -83,10 +96,10 @@ class Service:
     def _started(self) -> int:
         return int((self.folder / "pid").read_text())
 
-    def _run(self, action: str) -> subprocess.CompletedProcess[str]:
-        command = [str(SERVICES), action, self._name]
+    def _run(self, action: str, *flags: str, **settings: str) -> subprocess.CompletedProcess[str]:
+        command = [str(SERVICES), action, self._name, *flags]
         done = subprocess.run(
-            command, env=self._environ, capture_output=True, text=True, timeout=300
+            command, env=self._environ | settings, capture_output=True, text=True, timeout=300
         )
         assert done.returncode == 0, done.stdout + done.stderr
         assert "does not run" not in done.stdout, f"{self._name} is gone, or was not found"

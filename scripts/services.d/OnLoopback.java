@@ -1,0 +1,18 @@
+import java.net.InetAddress;
+import java.util.Arrays;
+
+/**
+ * Runs a server that can only be told its port, so that it listens on 127.0.0.1 and not on all addresses:
+ * `OnLoopback.java CLASS ARGUMENTS`. Java remembers which address means "any", and this puts another there.
+ */
+public class OnLoopback {
+    public static void main(String[] arguments) throws Exception {
+        var addresses = InetAddress.class.getDeclaredField("impl");
+        addresses.setAccessible(true);
+        var any = addresses.get(null).getClass().getDeclaredField("anyLocalAddress");
+        any.setAccessible(true);
+        any.set(addresses.get(null), InetAddress.getByName("127.0.0.1"));
+        Object rest = Arrays.copyOfRange(arguments, 1, arguments.length);
+        Class.forName(arguments[0]).getMethod("main", String[].class).invoke(null, rest);
+    }
+}

@@ -52,6 +52,10 @@ _READ_BYTES: Final = 1 << 16
 #: error can name the reason.
 _INSERT_ONLY: Final = 2
 _ALL: Final = -1
+#: Such a server closes the connection of a client that does not log in.
+_KERBEROS_HINT: Final = (
+    "does it want Kerberos? hive-site.xml says so by hive.metastore.sasl.enabled"
+)
 
 _TABLE, _PARTITION, _DATABASE = struct_of(Table), struct_of(Partition), struct_of(Database)
 
@@ -339,10 +343,7 @@ class Metastore:
                 raise ClusterUnreachableError(
                     f"the connection to the Hive Metastore was lost during {call}",
                     detail=str(error),
-                    hint="does it want Kerberos? hive-site.xml says so by "
-                    "hive.metastore.sasl.enabled"
-                    if not self.settings.principal
-                    else None,
+                    hint=None if self.settings.principal else _KERBEROS_HINT,
                 ) from error
 
     def _asked(self, call: str, *arguments: tuple[Codec, Any], result: Codec | None) -> Any:
@@ -359,26 +360,25 @@ class Metastore:
     def _opened(self) -> thrift.Channel:
         if self._channel is not None:
             return self._channel
-        tried = []
+        tried, hint = [], "hive.metastore.uris in hive-site.xml says where it is"
         for address in self.settings.addresses:
             host, _, port = address.rpartition(":")
             try:
-                connection = socket.create_connection((host, int(port)), _CONNECT_TIMEOUT_S)
+                self._connection = socket.create_connection((host, int(port)), _CONNECT_TIMEOUT_S)
+                self._connection.settimeout(_ANSWER_TIMEOUT_S)
+                self._channel = self._proved(_Socket(self._connection), host)
+                return self._channel
             except OSError as error:
+                # A proxy in front of a dead server accepts the connection, and then closes it.
                 tried.append(f"{address}: {error}")
-                continue
-            connection.settimeout(_ANSWER_TIMEOUT_S)
-            self._connection = connection
-            try:
-                self._channel = self._proved(_Socket(connection), host)
+                if self._connection is not None and not self.settings.principal:
+                    hint = _KERBEROS_HINT
+                self.close()
             except BaseException:
                 self.close()
                 raise
-            return self._channel
         raise ClusterUnreachableError(
-            "no Hive Metastore answers",
-            detail="\n".join(tried),
-            hint="hive.metastore.uris in hive-site.xml says where it is",
+            "no Hive Metastore answers", detail="\n".join(tried), hint=hint
         )
 
     def _proved(self, channel: thrift.Channel, host: str) -> thrift.Channel:

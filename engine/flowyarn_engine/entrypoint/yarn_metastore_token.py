@@ -17,11 +17,15 @@ from flowyarn.hadoop.gssapi import Keytab
 from flowyarn.hadoop.metastore import TOKEN_KIND, Metastore, MetastoreSettings
 from flowyarn.hadoop.metastore_tokens import new_token, renew_token
 from flowyarn.hadoop.tokens import Token, container_credentials
+from flowyarn.system.clock import SystemClock
 
 logger = logging.getLogger(__name__)
 
-#: Between two renewals (s). The Metastore may be away for many of them.
-RENEWAL_PAUSE_S: Final = 3600.0
+#: The shortest and longest pause between two renewals (s). With Hive's default of a day, the
+#: Metastore may be away for many of them.
+PAUSE_MIN_S, PAUSE_MAX_S = 1.0, 3600.0
+#: A token is renewed when this part of the time that it had left is over, if that is sooner.
+RENEWAL_SHARE: Final = 0.25
 
 
 async def keep_metastore_token(
@@ -35,14 +39,20 @@ async def keep_metastore_token(
         hand_out: gives new tokens to all containers, if there is a keytab.
     """
     first = container_credentials().of_kind(TOKEN_KIND)
+    retry_s = PAUSE_MIN_S
     while first is not None:
         try:
             with closing(Metastore(MetastoreSettings.of(), keytab)) as metastore:
-                if hand_out is None:
-                    await asyncio.to_thread(renew_token, metastore, first)
-                else:
-                    hand_out([await asyncio.to_thread(new_token, metastore, user)])
+                token = first
+                if hand_out is not None:
+                    token = await asyncio.to_thread(new_token, metastore, user)
+                    hand_out([token])
+                # Only a renewal tells when a token ends.
+                end_ms = await asyncio.to_thread(renew_token, metastore, token)
             logger.info("the token for the Hive Metastore is %s", "new" if hand_out else "renewed")
+            pause_s = (end_ms - SystemClock().now_ms()) / 1000 * RENEWAL_SHARE
+            retry_s = PAUSE_MIN_S
         except FlowyarnError as error:
             logger.warning("the token for the Hive Metastore was not renewed: %s", error)
-        await asyncio.sleep(RENEWAL_PAUSE_S)
+            pause_s = retry_s = min(retry_s * 2, PAUSE_MAX_S)
+        await asyncio.sleep(min(max(pause_s, PAUSE_MIN_S), PAUSE_MAX_S))

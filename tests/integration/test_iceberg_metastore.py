@@ -199,5 +199,7 @@ def test_tables_have_one_name_for_all(
     assert known.storage.serde.library == "org.apache.iceberg.mr.hive.HiveIcebergSerDe"
     with pytest.raises(FlowyarnError, match="no Iceberg table"):
         IcebergSink(TableLoader(catalog, database, "plain")).check_job({})
+    with pytest.raises(FlowyarnError, match="has no views"):
+        catalog.load().load_view((database, "t"))
     run(f"DROP TABLE lake.{database}.t")
     assert metastore.client.tables(database) == ["plain"]

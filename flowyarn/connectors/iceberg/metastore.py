@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
-from pyiceberg.catalog import LOCATION, MetastoreCatalog, PropertiesUpdateSummary
+from pyiceberg.catalog import LOCATION, MetastoreCatalog
 from pyiceberg.exceptions import (
     CommitFailedException,
     NamespaceAlreadyExistsError,
@@ -29,7 +29,7 @@ from flowyarn.connectors.hive.types import hive_type
 from flowyarn.connectors.iceberg.append import PROGRESS
 from flowyarn.connectors.iceberg.metadata import MetadataFiles
 from flowyarn.connectors.lake.types import row_fields
-from flowyarn.errors import SqlError
+from flowyarn.errors import ProgramError, SqlError
 from flowyarn.hadoop.metastore import (
     ExistsError,
     Metastore,
@@ -50,6 +50,8 @@ _TYPE, _METADATA, _FORMER = "table_type", "metadata_location", "previous_metadat
 _HANDLER: Final = "storage_handler"
 #: In Hive's filter language. (LIKE, since `=` fails on databases that have parameters as CLOBs.)
 _ICEBERG_ONLY: Final = f'hive_filter_field_params__{_TYPE} LIKE "ICEBERG"'
+#: In the Metastore's refusal of columns whose types do not fit those that were in their places.
+_OTHER_TYPES: Final = "types incompatible with the existing columns"
 #: Iceberg's classes for Hive.
 _CLASSES: Final = "org.apache.iceberg.mr.hive.HiveIceberg"
 
@@ -73,6 +75,7 @@ class _MetastoreTables(MetadataFiles):
             properties = {"warehouse": settings.warehouse, **properties}
         super().__init__(name, **properties)
         self._metastore = Metastore(settings)
+        self._can_compare = True
 
     # ------------------------------------------------------------------------------------ tables
 
@@ -130,7 +133,14 @@ class _MetastoreTables(MetadataFiles):
             else:
                 _describe(known, staged, current)
                 lock.check()
-                self._replace(known, current.metadata_location)
+                try:
+                    self._replace(known, current.metadata_location)
+                except MetastoreError as error:
+                    if _OTHER_TYPES not in str(error):
+                        raise
+                    self._forget_columns(database, name)
+                    lock.check()
+                    self._replace(known, current.metadata_location)
         return _answer(staged)
 
     @contextmanager
@@ -147,17 +157,32 @@ class _MetastoreTables(MetadataFiles):
         Hive 4 compares that itself; older ones only have the lock.
         """
         expected = {"expected_parameter_key": _METADATA, "expected_parameter_value": former}
+        if not self._can_compare:
+            expected = {}
         names = table.database, table.name
         try:
             self._metastore.alter_table(*names, table, DO_NOT_UPDATE_STATS="true", **expected)
         except MetastoreError as error:
             if _METADATA in str(error):
                 raise CommitFailedException(str(error)) from error
-            if "CLOB" not in str(error):
+            if "CLOB" not in str(error) or not self._can_compare:
                 raise
             # The Metastore's database cannot compare parameters (Derby cannot). No writer can do
-            # without the lock there, so that is enough.
-            self._metastore.alter_table(*names, table, DO_NOT_UPDATE_STATS="true")
+            # without the lock there, so that is enough. It is not asked again: it takes 20 s to
+            # refuse, by default.
+            self._can_compare = False
+            self._replace(table, former)
+
+    def _forget_columns(self, database: str, name: str) -> None:
+        """Let the Metastore know no columns of a table, so that it takes any.
+
+        It compares the types of old and new columns by position, and so refuses to drop one in the
+        middle. Readers have the columns from the metadata; the next commit tells them again.
+        """
+        known = self._metastore.table(database, name)
+        if known is not None and known.storage is not None:
+            known.storage.columns = []
+            self._metastore.alter_table(database, name, known, DO_NOT_UPDATE_STATS="true")
 
     def drop_table(self, identifier: Any) -> None:
         database, name = self.identifier_to_database_and_table(identifier, NoSuchTableError)
@@ -221,12 +246,7 @@ class _MetastoreTables(MetadataFiles):
     def _get_default_warehouse_location(self, database_name: str, table_name: str) -> str:
         return self._get_hive_style_warehouse_location(database_name, table_name)
 
-    # ------------------------------------------------------------- what no job and no SQL asks for
-
-    def update_namespace_properties(
-        self, namespace: Any, removals: Any = None, updates: Any = None
-    ) -> PropertiesUpdateSummary:
-        raise NotImplementedError
+    # ------------------------------------------ what pyiceberg's catalogs have, and no job asks for
 
     def list_views(self, namespace: Any) -> list[tuple[str, ...]]:
         return []
@@ -234,14 +254,13 @@ class _MetastoreTables(MetadataFiles):
     def view_exists(self, identifier: Any) -> bool:
         return False
 
-    def load_view(self, identifier: Any) -> Any:
-        raise NotImplementedError
+    def _refuse(self, *arguments: Any, **named: Any) -> NoReturn:
+        raise ProgramError(
+            f"the Iceberg catalog {self.name!r} has no views, and cannot change a database",
+            hint="Spark and Hive can do that in the same Metastore",
+        )
 
-    def register_view(self, identifier: Any, metadata_location: str) -> Any:
-        raise NotImplementedError
-
-    def drop_view(self, identifier: Any) -> None:
-        raise NotImplementedError
+    create_view = load_view = register_view = drop_view = update_namespace_properties = _refuse
 
 
 def _answer(table: Table) -> CommitTableResponse:

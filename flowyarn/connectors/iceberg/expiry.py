@@ -116,10 +116,11 @@ def expire(table: Table, retention: Retention, now_ms: int) -> int:
     ]
     if not expired and not dropped:
         return 0
-    removal = RemoveSnapshotsUpdate.model_validate(
-        {"snapshot-ids": [one.snapshot_id for one in expired]}
-    )
-    table._do_commit((*dropped, removal), _unchanged(table))
+    ids = [one.snapshot_id for one in expired]
+    # REST catalogs that are built on Iceberg 1.8 or older take only one snapshot in an update.
+    parts = [ids] if isinstance(table.catalog, MetastoreCatalog) else [[one] for one in ids]
+    removals = [RemoveSnapshotsUpdate.model_validate({"snapshot-ids": one}) for one in parts]
+    table._do_commit((*dropped, *removals), _unchanged(table))
     for path in _unused_files(table, expired):
         table.io.delete(path)
     return len(expired)

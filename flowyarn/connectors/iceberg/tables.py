@@ -101,6 +101,11 @@ class IcebergTables(ChangeableTables):
     def create(self, database: str, name: str, table: TableDescriptor) -> None:
         with self._changing(f"creating {database}.{name}"):
             self._catalog.create_namespace_if_not_exists(database)
+            if self._catalog.table_exists((database, name)):
+                raise SqlError(
+                    f"the catalog {self._loader.name!r} has a table {database}.{name} already",
+                    hint="CREATE TABLE IF NOT EXISTS leaves it as it is",
+                )
         definitions.create(self._catalog, database, name, table)
 
     def alter(self, database: str, name: str, table: TableDescriptor) -> None:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.hive.place import HADOOP_FOLDER, without_hadoop_folder
-from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
+from flowyarn.errors import ClusterUnreachableError, ConfigurationError, FlowyarnError, InputError
 from flowyarn.hadoop.metastore import MetastoreSettings
 from flowyarn.system.text import nearest
 
@@ -67,7 +67,7 @@ def translated(doing: str, error_class: type[FlowyarnError]) -> Iterator[None]:
 
     Args:
         doing: what is done, with the name of the table or catalog.
-        error_class: what is raised.
+        error_class: what is raised; but ClusterUnreachableError if a REST server is away.
     """
     try:
         yield
@@ -75,7 +75,18 @@ def translated(doing: str, error_class: type[FlowyarnError]) -> Iterator[None]:
         raise
     except _foreign_errors() as error:
         text = str(error) or type(error).__name__
-        raise error_class(f"{doing} failed: {text.splitlines()[0]}", detail=text) from error
+        raised = ClusterUnreachableError if _is_away(error) else error_class
+        raise raised(f"{doing} failed: {text.splitlines()[0]}", detail=text) from error
+
+
+def _is_away(error: Exception) -> bool:
+    """Whether a REST server has not answered, and may do so later."""
+    from pyiceberg.exceptions import ServiceUnavailableError
+
+    requests = sys.modules.get("requests.exceptions")
+    if requests is None or isinstance(error, requests.SSLError):
+        return False
+    return isinstance(error, (ServiceUnavailableError, requests.ConnectionError, requests.Timeout))
 
 
 def _foreign_errors() -> tuple[type[Exception], ...]:
@@ -171,7 +182,7 @@ class CatalogLoader:
 
         Raises:
             ConfigurationError: an option is wrong, or pyiceberg is not installed.
-            InputError: it cannot be reached.
+            InputError, ClusterUnreachableError: it cannot be reached.
         """
         self.check()
         assert not self.is_folder, "see load_table"

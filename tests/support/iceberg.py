@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -11,6 +12,7 @@ import pyarrow as pa
 
 from flowyarn.common import Row, Types
 from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
+from flowyarn.connectors.iceberg.committer import IcebergCommitter
 from flowyarn.connectors.iceberg.sink import IcebergLayout
 from flowyarn.connectors.lake.files import DataFile
 from flowyarn.connectors.lake.writer import LakeWriter
@@ -81,6 +83,25 @@ def data_file(loader: TableLoader, sink_id: str, checkpoint_id: int) -> DataFile
     [file] = writer.prepare_commit()
     assert isinstance(file, DataFile)
     return file
+
+
+def commit_at_once(loader: TableLoader, sink_ids: list[str], count: int) -> list[DataFile]:
+    """Let a thread for each sink commit the ids from 1 to `count`, one by one; returns the files.
+
+    A sink that is named twice has two committers of the same files, as when an old JobManager lives
+    a little longer.
+    """
+    numbers = range(1, count + 1)
+    files = {one: [data_file(loader, one, number) for number in numbers] for one in set(sink_ids)}
+
+    def commit(sink_id: str) -> None:
+        committer = IcebergCommitter(loader)
+        for file in files[sink_id]:
+            assert any(not committer.commit([file]) for _ in range(20)), "it never has its turn"
+
+    with ThreadPoolExecutor(len(sink_ids)) as threads:
+        list(threads.map(commit, sink_ids))
+    return [file for some in files.values() for file in some]
 
 
 def ids(loader: TableLoader) -> list[int]:

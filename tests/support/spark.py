@@ -1,0 +1,104 @@
+"""Apache Spark with Iceberg's and Delta's own libraries: another engine for the same tables."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+VERSION: Final = "3.5.5"
+_PACKAGES: Final = (
+    f"org.apache.spark:spark-hive_2.12:{VERSION}",
+    "org.apache.iceberg:iceberg-spark-runtime-3.5_2.12:1.8.1",
+    "io.delta:delta-spark_2.12:3.3.0",
+    # Maven would choose one that is too old for the rest of Jackson.
+    "com.fasterxml.jackson.core:jackson-core:2.15.2",
+)
+#: What Spark reaches into, of Java's own.
+_OPENED: Final = ("java.lang", "java.lang.invoke", "java.net", "java.nio", "java.util")
+_OPENED_SUN: Final = ("sun.nio.ch", "sun.util.calendar")
+
+
+class Spark:
+    """A session. Its catalog `lake` has Iceberg tables; a Delta table is delta.`/its/folder`."""
+
+    def __init__(self, process: subprocess.Popen[str], log: Path) -> None:
+        self._process = process
+        self._log = log
+
+    def sql(self, statement: str) -> list[tuple[Any, ...]]:
+        """The rows of a statement, with values as JSON has them."""
+        assert self._process.stdin is not None and self._process.stdout is not None
+        print(statement.replace("\n", " "), file=self._process.stdin, flush=True)
+        answer = self._process.stdout.readline()
+        assert answer.startswith("["), f"{statement}: {answer or self._log.read_text()[-3000:]}"
+        return [tuple(row.values()) for row in json.loads(answer)]
+
+
+@contextmanager
+def running_spark(folder: Path, metastore_port: int) -> Iterator[Spark]:
+    """Spark in one process, which Maven fetches the first time (250 MB).
+
+    Args:
+        folder: for its log and temporary files.
+        metastore_port: of the Hive Metastore that knows the Iceberg tables.
+    """
+    settings = {
+        "master": "local[2]",
+        "ui.enabled": "false",
+        "driver.host": "127.0.0.1",
+        "driver.bindAddress": "127.0.0.1",
+        "sql.shuffle.partitions": "2",
+        "sql.session.timeZone": "UTC",
+        "databricks.delta.snapshotPartitions": "2",
+        "sql.extensions": "org.apache.iceberg.spark.extensions.IcebergSparkSessionExtensions,"
+        "io.delta.sql.DeltaSparkSessionExtension",
+        "sql.catalog.spark_catalog": "org.apache.spark.sql.delta.catalog.DeltaCatalog",
+        "sql.catalog.lake": "org.apache.iceberg.spark.SparkCatalog",
+        "sql.catalog.lake.uri": f"thrift://127.0.0.1:{metastore_port}",
+        "sql.catalog.lake.cache-enabled": "false",
+    }
+    command = ["java", "-Xmx1500m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+    command += [f"--add-opens=java.base/{one}=ALL-UNNAMED" for one in (*_OPENED, *_OPENED_SUN)]
+    command += [f"-Dspark.{key}={value}" for key, value in settings.items()]
+    command += [f"-Djava.io.tmpdir={folder}", "-cp", f"{_jars()}/*"]
+    command.append(str(Path(__file__).with_name("SparkSql.java")))
+    log, pipe = folder / "spark.log", subprocess.PIPE
+    with (
+        log.open("w") as errors,
+        subprocess.Popen(
+            command, cwd=folder, stdin=pipe, stdout=pipe, stderr=errors, encoding="utf-8"
+        ) as process,
+    ):
+        try:
+            yield Spark(process, log)
+        finally:
+            process.kill()
+
+
+def _jars() -> Path:
+    """The folder that has them."""
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "flowyarn")
+    cache.mkdir(parents=True, exist_ok=True)
+    jars, part = cache / f"spark-{VERSION}", cache / f"spark-{VERSION}.part"
+    with (cache / ".spark.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if jars.exists():
+            return jars
+        shutil.rmtree(part, ignore_errors=True)
+        part.mkdir()
+        names = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>"
+        needed = [f"<dependency>{names.format(*one.split(':'))}</dependency>" for one in _PACKAGES]
+        (part / "pom.xml").write_text(
+            f"<project><modelVersion>4.0.0</modelVersion>{names.format('flowyarn', 'spark', 1)}"
+            f"<dependencies>{''.join(needed)}</dependencies></project>"
+        )
+        fetch = ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DincludeScope=runtime"]
+        subprocess.run([*fetch, f"-DoutputDirectory={part}"], cwd=part, check=True)
+        return part.rename(jars)

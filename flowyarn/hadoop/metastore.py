@@ -368,6 +368,8 @@ class Metastore:
                 self._connection.settimeout(_ANSWER_TIMEOUT_S)
                 self._channel = self._proved(_Socket(self._connection), host)
                 return self._channel
+            except SaslRefusedError:  # the others would say the same; `ask` closes the connection
+                raise
             except OSError as error:
                 # A proxy in front of a dead server accepts the connection, and then closes it.
                 tried.append(f"{address}: {error}")

@@ -22,12 +22,11 @@ if [ -d "$home/data" ] && { [ -z "$fresh" ] || pid >/dev/null; }; then
     version="$(cat "$home/data/version" 2>/dev/null || echo 3.1.3)"
 fi
 lib="$programs/hive-metastore-$version"
+user=nobody  # Java's login wants one with a name
 krb5=()
 if [ -n "$realm" ]; then
-    krb5=("-Djava.security.krb5.conf=$realm/krb5.conf"
+    krb5=("-Djava.security.krb5.conf=$home/krb5.conf"
         --add-exports=java.security.jgss/sun.security.krb5=ALL-UNNAMED)
-else
-    user=nobody  # Java's login wants one with a name
 fi
 port="${FLOW_SERVICES_PORT:-$(cat "$home/data/port" 2>/dev/null || echo 19083)}"
 
@@ -64,11 +63,17 @@ before_start() {
         database_port="$(cat "$home/postgresql/data/port")"
         database_password="$(cat "$home/postgresql/password")"
     fi
-    if [ "$realm" != "$own_realm" ]; then return; fi
-    # A KDC that has data knows its port. A new one gets the one after ours, or its default.
-    local kdc_port=""
-    if [ -n "${FLOW_SERVICES_PORT:-}" ] && [ ! -d "$realm" ]; then kdc_port=$((port + 1)); fi
-    FLOW_SERVICES_PORT="$kdc_port" "$scripts/services" start kerberos
+    if [ "$realm" = "$own_realm" ]; then
+        # A KDC that has data knows its port. A new one gets the one after ours, or its default.
+        local kdc_port=""
+        if [ -n "${FLOW_SERVICES_PORT:-}" ] && [ ! -d "$realm" ]; then kdc_port=$((port + 1)); fi
+        FLOW_SERVICES_PORT="$kdc_port" "$scripts/services" start kerberos
+    fi
+    if [ -n "$realm" ] && ! pid >/dev/null; then  # the server's account cannot enter the KDC's folder
+        command install -m 600 "$realm"/{krb5.conf,hive.keytab} "$home" ||
+            fail "$realm is no folder with krb5.conf and hive.keytab"
+        if [ "$(id -u)" = 0 ]; then chown "$user" "$home"/{krb5.conf,hive.keytab}; fi
+    fi
 }
 
 java=(java "${krb5[@]}" -Xms64m -Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Xshare:auto
@@ -137,7 +142,7 @@ for_server() {
         property javax.jdo.option.ConnectionDriverName org.apache.derby.jdbc.EmbeddedDriver
     fi
     local token_ms=$((${HIVE_TOKEN_SECONDS:-86400} * 1000))
-    if [ -n "$realm" ]; then property hive.metastore.kerberos.keytab.file "$realm/hive.keytab"; fi
+    if [ -n "$realm" ]; then property hive.metastore.kerberos.keytab.file "$home/hive.keytab"; fi
     if [[ "$version" = 2.* ]]; then
         property datanucleus.schema.autoCreateAll true
         property hive.metastore.schema.verification false

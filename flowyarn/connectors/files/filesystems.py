@@ -46,7 +46,7 @@ def is_local(path: str) -> bool:
 
 
 def local_path(path: str) -> str:
-    """A local path without `file:`."""
+    """A local path without `file:`; `%20` in a URL is a space, unless a name really has it."""
     match = _SCHEME.match(path)
     if match is None:
         return path
@@ -54,6 +54,9 @@ def local_path(path: str) -> str:
     if rest.startswith("//"):
         # The URL has the form file://host/path, where the host is empty or localhost.
         rest = "/" + rest[2:].partition("/")[2] if not rest.startswith("///") else rest[2:]
+    # Hadoop's programs do not quote their URLs: `%3A` is then in the name of a partition's folder.
+    if "%" not in rest or os.path.lexists(re.sub(r"(%[^/]*)/[^%]*$", r"\1", rest)):
+        return rest
     from urllib.parse import unquote
 
     return unquote(rest)

@@ -237,6 +237,10 @@ def test_file_urls(tmp_path, read_all):
     (tmp_path / "a b.txt").write_text("x")
     assert read_all(source(f"file://{tmp_path}/a%20b.txt")) == ["x"]
     assert read_all(source(f"file:{tmp_path}/a%20b.txt")) == ["x"]
+    # As Spark and Hive name the files of a partition.
+    (tmp_path / "at=10%3A00").mkdir()
+    (tmp_path / "at=10%3A00" / "c.txt").write_text("y")
+    assert read_all(source(f"file:{tmp_path}/at=10%3A00/c.txt")) == ["y"]
 
 
 def test_line_columns_of_an_empty_block():

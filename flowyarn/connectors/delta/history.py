@@ -122,9 +122,9 @@ class Versions(TableHistory):
         names = log.physical_names(table)
         with log.translated("reading", self._path, InputError):
             kept = {
-                path: packed(np.array(rows, bool))
+                _plain(one["filepath"]): packed(np.array(one["selection_vector"], bool))
                 for batch in pa.RecordBatchReader.from_stream(table.deletion_vectors())
-                for path, rows in batch.to_pydict().values()
+                for one in batch.to_pylist()
             }
             actions = pa.table(table.get_add_actions()).to_pylist()
         actions.sort(key=lambda one: (one["modification_time"], one["path"]))
@@ -132,10 +132,13 @@ class Versions(TableHistory):
             self._split(
                 one["path"],
                 one["size_bytes"],
-                one.get("partition") or {},
+                # Unlike the log, the library has these by the names that queries use.
+                {names[key]: value for key, value in (one.get("partition") or {}).items()},
                 one.get("min") or {},
                 names,
-                kept,
+                kept[_plain(_path(table.table_uri, one["path"]))]
+                if one.get("deletion_vector")
+                else b"",
             )
             for one in actions
         ]
@@ -186,7 +189,7 @@ class Versions(TableHistory):
             partition = {name: _value(text, types[name]) for name, text in values.items()}
             lowest = json.loads(one.get("stats") or "{}").get("minValues") or {}
             files.append(
-                self._split(one["path"], one["size"], partition, lowest, names, {}, version)
+                self._split(one["path"], one["size"], partition, lowest, names, b"", version)
             )
         return files
 
@@ -209,20 +212,17 @@ class Versions(TableHistory):
         partition: Mapping[str, Any],
         lowest: Mapping[str, Any],
         names: Mapping[str, str],
-        kept: Mapping[str, bytes],
+        kept: bytes,
         version: int | None = None,
     ) -> LakeSplit:
-        path = unquote(name)
-        # Files of shallow clones belong to other tables, and have whole paths.
-        if not (path.startswith("/") or "://" in path):
-            path = fs.join(self._path, path)
+        path = _path(self._path, name)
         return LakeSplit(
             path if version is None else f"{version}:{path}",
             path=path,
             end=size,
             constants={one: partition[key] for one, key in names.items() if key in partition},
             columns={one: key for one, key in names.items() if one != key},
-            kept=kept.get(path, b""),
+            kept=kept,
             earliest_ms=self._earliest_ms({**lowest, **partition}, names),
         )
 
@@ -236,6 +236,13 @@ class Versions(TableHistory):
             moment = value if value.tzinfo else value.replace(tzinfo=UTC)
             return (moment - datetime.fromtimestamp(0, UTC)) // timedelta(milliseconds=1)
         return NO_TIMESTAMP if time is None or value is None else time.milliseconds(value)
+
+
+def _path(table_path: str, name: str) -> str:
+    """Where a file is that the log names."""
+    path = unquote(name)
+    # Files of shallow clones belong to other tables, and have whole paths.
+    return path if path.startswith("/") or "://" in path else fs.join(table_path, path)
 
 
 def _plain(path: str) -> str:

@@ -107,10 +107,11 @@ def test_partitions_are_written_and_found_by_a_filter(
         "WITH ('connector' = 'hive')"
     )
     values = [f"({n}, 'k{n}', {n}, DATE '2026-01-{n:02}')" for n in (2, 9, 10)]
-    values.append("(0, NULL, NULL, NULL)")
+    values += ["(0, NULL, NULL, NULL)", "(1, '10:00 ü/%', 1, DATE '2026-01-01')"]
     for _ in range(2):  # the second time all partitions are known
         tables.execute_sql(f"INSERT INTO t VALUES {', '.join(values)}").wait()
-    assert len(server.client.partitions(database, "t")) == 4
+    assert len(server.client.partitions(database, "t")) == 5
+    assert rows(tables, "SELECT k FROM t WHERE n = 1") == [("10:00 ü/%",)] * 2
     assert rows(tables, "SELECT id FROM t WHERE n IS NULL") == [(0,), (0,)]
     # A query that looks at this partition fails.
     for file in (folder / "t" / "k=k2").rglob("part-*"):
@@ -120,7 +121,7 @@ def test_partitions_are_written_and_found_by_a_filter(
     for condition in (
         "k IN ('k9', 'k10')",
         "n > 2",
-        "n <> 2",
+        "n <> 2 AND n <> 1",
         "d >= DATE '2026-01-09'",
         "n = 9 OR d = DATE '2026-01-10'",
     ):

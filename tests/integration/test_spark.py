@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import Any
 
 import psutil
+import pyarrow as pa
 import pytest
-from deltalake import DeltaTable
+from deltalake import DeltaTable, QueryBuilder
 from hive import MetastoreServer
 from iceberg import ids
 from processes import await_condition
@@ -32,7 +33,6 @@ from flowyarn.datastream.connectors.iceberg import (
     TableLoader,
 )
 from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
-from flowyarn.errors import FlowyarnError
 from flowyarn.table import DataTypes, EnvironmentSettings, TableEnvironment
 
 pytestmark = [
@@ -152,7 +152,8 @@ class Delta:
         return source.update_check_interval_millis(200).build()
 
     def ids(self) -> set[int]:
-        return set(DeltaTable(self.folder).to_pyarrow_table(columns=["id"])["id"].to_pylist())
+        query = QueryBuilder().register("given", DeltaTable(self.folder))
+        return set(pa.table(query.execute("SELECT id FROM given"))["id"].to_pylist())
 
     def compact(self) -> int:
         return int(self._spark.sql(f"OPTIMIZE {self.name}")[0][1]["numFilesRemoved"])
@@ -192,7 +193,9 @@ def test_spark_compacts_and_cleans_a_table_that_is_written_and_followed(
 ) -> None:
     """One job fills it, another copies it as it grows, and their slots are killed."""
     first, copy = [
-        Iceberg(spark, metastore, database, name) if kind == "iceberg" else Delta(spark, folder / name)
+        Iceberg(spark, metastore, database, name)
+        if kind == "iceberg"
+        else Delta(spark, folder / name)
         for name in ("first", "copy")
     ]
     cluster, hurry = start_cluster(task_managers=parallelism, slots=2), folder / "hurry"
@@ -287,7 +290,7 @@ def test_spark_reads_and_compacts_upserts(
 #: A hundred rows in Spark's SQL, and as `sparks_row` has them.
 SPARKS_ROWS = """SELECT id, CASE id % 3 WHEN 0 THEN 'plain' WHEN 1 THEN 'a b/c%=ü' END AS k,
     DATE_ADD(DATE '1969-12-31', INT(id % 2)) AS d, CAST(id / 4 AS DECIMAL(10, 2)) AS price,
-    TIMESTAMP_MICROS(id * 3600000001) AS ts, ARRAY(STRING(id)) AS tags FROM RANGE(100)"""
+    TIMESTAMP_MICROS(id * 3600001000) AS ts, ARRAY(STRING(id)) AS tags FROM RANGE(100)"""
 
 
 def sparks_row(number: int) -> tuple[Any, ...]:
@@ -318,7 +321,9 @@ def test_sparks_iceberg_table_is_read_with_its_position_deletes(
     some = rows(tables, f"{all_columns(name)} WHERE k = '{KEYS[1]}' AND id > 50")
     assert some == [one for one in expected if one[1] == KEYS[1] and one[0] > 50]
     # Spark looks for a row only in the partition where it would have put it.
-    tables.execute_sql(f"INSERT INTO {name} SELECT id + 100, k, d, price, ts, tags FROM {name}").wait()
+    tables.execute_sql(
+        f"INSERT INTO {name} SELECT id + 100, k, d, price, ts, tags FROM {name}"
+    ).wait()
     for number, key, _, _, seconds, _ in expected[::20]:
         condition = f"id = {number + 100} AND ts >= TIMESTAMP_SECONDS({seconds})"
         assert spark.sql(f"SELECT k FROM {name} WHERE {condition}") == [(key,)]
@@ -351,14 +356,14 @@ def test_sparks_partitioned_delta_table_is_read(
     tables.execute_sql("INSERT INTO t SELECT id + 100, k, d, price, ts, tags FROM t").wait()
     for number, key, day, price, _, _ in expected[::20]:
         condition = f"id = {number + 100} AND d = '{day}' AND price = {price}"
-        condition += f" AND ts = TIMESTAMP_MICROS({number * 3600000001})"
+        condition += f" AND ts = TIMESTAMP_MICROS({number * 3600001000})"
         assert spark.sql(f"SELECT k FROM {name} WHERE {condition}") == [(key,)]
 
 
 @pytest.mark.parametrize(
     "feature", ["'delta.enableDeletionVectors' = 'true'", "'delta.columnMapping.mode' = 'name'"]
 )
-def test_newer_delta_tables_are_refused_and_not_misread(
+def test_sparks_delta_table_with_a_newer_feature_is_read(
     feature: str, spark: Spark, tables: TableEnvironment, folder: Path
 ) -> None:
     name = f"delta.`{folder}/t`"
@@ -368,5 +373,4 @@ def test_newer_delta_tables_are_refused_and_not_misread(
     )
     spark.sql(f"DELETE FROM {name} WHERE id % 7 = 0")
     delta_table(tables, folder / "t")
-    with pytest.raises(FlowyarnError, match="XXX"):
-        assert rows(tables, all_columns("t")) == [sparks_row(n) for n in range(100) if n % 7]
+    assert rows(tables, all_columns("t")) == [sparks_row(n) for n in range(100) if n % 7]

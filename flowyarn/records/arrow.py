@@ -399,7 +399,7 @@ def _decode_instant(value: Any) -> Instant:
     if isinstance(value, dict):
         return Instant(value["seconds"], value["nanos"])
     # The column was not written by us, but is a timestamp.
-    return Instant.of_epoch_milli(round(value.timestamp() * 1_000))
+    return Instant(int(value.replace(microsecond=0).timestamp()), value.microsecond * 1_000)
 
 
 _BASIC_DECODERS: dict[BasicType, Callable[[Any], Any]] = {

@@ -21,7 +21,7 @@ from services import service_folder
 
 from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
 from flowyarn.connectors.iceberg.committer import IcebergCommitter
-from flowyarn.errors import ClusterUnreachableError, FlowyarnError
+from flowyarn.errors import AuthenticationError, ClusterUnreachableError, FlowyarnError
 from flowyarn.hadoop import metastore_locks
 from flowyarn.hadoop.gssapi import Keytab
 from flowyarn.hadoop.metastore import Metastore, MetastoreSettings
@@ -236,6 +236,7 @@ def test_dead_servers_are_passed_over(server: MetastoreServer) -> None:
 @pytest.mark.parametrize("has_keytab", [False, pytest.param(True, marks=pytest.mark.on_request)])
 def test_a_token_ends_unless_the_job_manager_keeps_it_good(
     has_keytab: bool,
+    request: pytest.FixtureRequest,
     server: MetastoreServer,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -243,6 +244,9 @@ def test_a_token_ends_unless_the_job_manager_keeps_it_good(
     settings = server.client.settings
     if not settings.principal:
         pytest.skip("there are no tokens without Kerberos")
+    if not has_keytab and "2.3.9" in request.node.name:
+        reason = "Hive 2.3.9 answers a renewal with a later end, but does not store it"
+        request.applymarker(pytest.mark.xfail(reason=reason, raises=AuthenticationError))
     kept = new_token(server.client, "flow")
     keytab = Keytab(str(server.realm / "flow.keytab"), "flow", str(tmp_path / "of-keytab"))
 

@@ -290,7 +290,7 @@ def test_spark_reads_and_compacts_upserts(
 #: A hundred rows in Spark's SQL, and as `sparks_row` has them.
 SPARKS_ROWS = """SELECT id, CASE id % 3 WHEN 0 THEN 'plain' WHEN 1 THEN 'a b/c%=ü' END AS k,
     DATE_ADD(DATE '1969-12-31', INT(id % 2)) AS d, CAST(id / 4 AS DECIMAL(10, 2)) AS price,
-    TIMESTAMP_MICROS(id * 3600001000) AS ts, ARRAY(STRING(id)) AS tags FROM RANGE(100)"""
+    TIMESTAMP_MICROS(id * 3600000001) AS ts, ARRAY(STRING(id)) AS tags FROM RANGE(100)"""
 
 
 def sparks_row(number: int) -> tuple[Any, ...]:
@@ -356,7 +356,7 @@ def test_sparks_partitioned_delta_table_is_read(
     tables.execute_sql("INSERT INTO t SELECT id + 100, k, d, price, ts, tags FROM t").wait()
     for number, key, day, price, _, _ in expected[::20]:
         condition = f"id = {number + 100} AND d = '{day}' AND price = {price}"
-        condition += f" AND ts = TIMESTAMP_MICROS({number * 3600001000})"
+        condition += f" AND ts = TIMESTAMP_MICROS({number * 3600000001})"
         assert spark.sql(f"SELECT k FROM {name} WHERE {condition}") == [(key,)]
 
 

@@ -56,6 +56,7 @@ def running_spark(folder: Path, metastore_port: int) -> Iterator[Spark]:
         "driver.bindAddress": "127.0.0.1",
         "sql.shuffle.partitions": "2",
         "sql.session.timeZone": "UTC",
+        "sql.sources.parallelPartitionDiscovery.parallelism": "2",  # VACUUM would have 10,000 tasks
         "databricks.delta.snapshotPartitions": "2",
         "sql.extensions": "org.apache.iceberg.spark.extensions.IcebergSparkSessionExtensions,"
         "io.delta.sql.DeltaSparkSessionExtension",

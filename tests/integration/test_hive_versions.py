@@ -244,8 +244,8 @@ def test_a_token_ends_unless_the_job_manager_keeps_it_good(
     settings = server.client.settings
     if not settings.principal:
         pytest.skip("there are no tokens without Kerberos")
-    if not has_keytab and "2.3.9" in request.node.name:
-        reason = "Hive 2.3.9 answers a renewal with a later end, but does not store it"
+    if not has_keytab and "4.0.1" not in request.node.name:
+        reason = "Hive 2.3.9 and 3.1.3 answer a renewal with a later end, but do not store it"
         request.applymarker(pytest.mark.xfail(reason=reason, raises=AuthenticationError))
     kept = new_token(server.client, "flow")
     keytab = Keytab(str(server.realm / "flow.keytab"), "flow", str(tmp_path / "of-keytab"))

@@ -552,6 +552,9 @@ class Sink(ABC):
     target: str | None = None
     #: Whether prepared work must be committed, by the committer that `create_committer` returns.
     two_phase: bool = False
+    #: Whether it can commit `at_once` (see `SinkWriterContext`). If not, it also waits for the
+    #: end of source functions that say they have one.
+    commits_at_once: bool = True
     #: Whether the sink has a `hold_back`, which chooses what is committed later.
     holds_back: bool = False
     #: Whether results are committed only at the end of the input. If the job ends otherwise,

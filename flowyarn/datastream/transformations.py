@@ -199,16 +199,21 @@ def parallelism_behind(step: Transformation) -> int | None:
     return step.parallelism
 
 
-def is_bounded(sinks: list[Transformation]) -> bool:
-    """Whether all sources that lead to `sinks` end by themselves."""
+def is_bounded(sinks: list[Transformation], *, asks_functions: bool = False) -> bool:
+    """Whether all sources that lead to `sinks` end by themselves.
+
+    Args:
+        sinks: the steps.
+        asks_functions: a source function counts if it `ends_by_itself`, however late that is.
+    """
+
+    def ends(source: OperatorSpec) -> bool:
+        if isinstance(source, LegacySourceSpec):
+            return asks_functions and source.function.ends_by_itself()
+        return isinstance(source, SourceSpec) and source.source.boundedness is Boundedness.BOUNDED
+
     return all(
-        _ends(step.spec)
+        ends(step.spec)
         for step in walk(list(sinks))
         if isinstance(step, OperatorTransformation) and not step.inputs
     )
-
-
-def _ends(source: OperatorSpec) -> bool:
-    if isinstance(source, LegacySourceSpec):
-        return bool(source.function.ends_by_itself())
-    return isinstance(source, SourceSpec) and source.source.boundedness is Boundedness.BOUNDED

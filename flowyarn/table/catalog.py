@@ -188,7 +188,12 @@ class Catalogs:
         """
         found = self.entry(self.path(names))
         if found is None:
-            known = self.names()
+            catalog, database, _ = self.path(names)
+            known = (
+                self.names(place=(catalog, database))
+                if self.has_database(catalog, database)
+                else []
+            )
             hint = nearest(names[-1], known) or f"there are {', '.join(known) or 'none yet'}"
             raise text.error(f"there is no table {'.'.join(names)!r}", position, hint)
         return found

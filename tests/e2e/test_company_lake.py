@@ -47,10 +47,10 @@ print(table.last_sequence_number, len(table.snapshots()), *ids)
 """
 
 
-@pytest.fixture(scope="module")
-def company() -> Iterator[Company]:
+@pytest.fixture
+def company(web_pages: str) -> Iterator[Company]:
     """With a Metastore, whose `hive-site.xml` Alice has."""
-    with running_company("--kerberos") as made, service_folder() as folder:
+    with running_company(f"--kerberos={web_pages}") as made, service_folder() as folder:
         # The server's account cannot enter the cluster's folders.
         given = folder / "given"
         given.mkdir(mode=0o755)
@@ -71,7 +71,7 @@ def company() -> Iterator[Company]:
             metastore.stop()
 
 
-@pytest.mark.parametrize("has_keytab", [False, True])
+@pytest.mark.parametrize(("has_keytab", "web_pages"), [(False, "rpc"), (True, "web")])
 def test_a_cluster_of_one_job_fills_an_iceberg_table(has_keytab: bool, company: Company) -> None:
     """Each row is there once, though the TaskManager is killed."""
     alice, folder = company.alice, company.new_folder()

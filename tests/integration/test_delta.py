@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import datetime
+import json
 import os
 import signal
+import string
+import struct
 import time
 from collections.abc import Callable, Iterator
 from decimal import Decimal
@@ -17,10 +20,11 @@ import pyarrow as pa
 import pytest
 from deltalake import CommitProperties, DeltaTable, QueryBuilder, Transaction, write_deltalake
 from processes import await_condition
+from pyarrow import parquet
 
 from flowyarn.common import RestartStrategies, Row, Types, WatermarkStrategy
 from flowyarn.connectors.delta.committer import DeltaCommitter
-from flowyarn.connectors.lake.files import DataFile
+from flowyarn.connectors.lake.files import DataFile, Replacement
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.connectors import DeliveryGuarantee
 from flowyarn.datastream.connectors.delta import DeltaSink, DeltaSource
@@ -380,3 +384,67 @@ def test_the_log_is_summed_up_and_cleaned(tmp_path: Path) -> None:
     assert not DeltaCommitter(path, DeltaTable(path)).commit(files[:1])
     assert not quiet.commit(files)  # the version that it saw last is gone, too
     assert len(DeltaTable(path).file_uris()) == 1 + 8 + 2
+
+
+def inline_vector(rows: list[int]) -> dict[str, Any]:
+    """Deleted rows as Delta's protocol has them: a Roaring bitmap, in Z85."""
+    head = struct.pack("<iqiIIHHI", 1681511377, 1, 0, 12346, 1, 0, len(rows) - 1, 16)
+    data = head + struct.pack(f"<{len(rows)}H", *rows)
+    digits = string.digits + string.ascii_letters + ".-:+=^!/*?&<>()[]{}@%$#"
+    words = struct.iter_unpack(">I", data + bytes(-len(data) % 4))
+    text = "".join([digits[word // 85**at % 85] for (word,) in words for at in range(4, -1, -1)])
+    size = len(data)
+    return {
+        "storageType": "i",
+        "pathOrInlineDv": text,
+        "sizeInBytes": size,
+        "cardinality": len(rows),
+    }
+
+
+def test_a_table_with_deleted_rows_and_renamed_columns(tmp_path: Path) -> None:
+    """As Databricks writes them by default. (test_spark.py has Spark write one.)"""
+
+    def field(number: int, name: str, kind: str) -> dict[str, Any]:
+        names = {"delta.columnMapping.id": number, "delta.columnMapping.physicalName": f"c{number}"}
+        return {"name": name, "type": kind, "nullable": True, "metadata": names}
+
+    parquet.write_table(pa.table({"c1": range(100)}), tmp_path / "rows.parquet")
+    features = ["deletionVectors", "columnMapping"]
+    schema = {"type": "struct", "fields": [field(1, "id", "long"), field(2, "part", "string")]}
+    protocol = {"minReaderVersion": 3, "minWriterVersion": 7}
+    metadata = {
+        "id": "t",
+        "format": {"provider": "parquet", "options": {}},
+        "schemaString": json.dumps(schema),
+        "partitionColumns": ["part"],
+        "configuration": {
+            "delta.columnMapping.mode": "name",
+            "delta.columnMapping.maxColumnId": "2",
+        },
+    }
+    added = {
+        "path": "rows.parquet",
+        "partitionValues": {"c2": "a"},
+        "size": (tmp_path / "rows.parquet").stat().st_size,
+        "modificationTime": 1,
+        "dataChange": True,
+        "stats": json.dumps({"numRecords": 100}),
+        "deletionVector": inline_vector([0, 3]),
+    }
+    actions = [
+        {"protocol": {**protocol, "readerFeatures": features, "writerFeatures": features}},
+        {"metaData": metadata},
+        {"add": added},
+    ]
+    (tmp_path / "_delta_log").mkdir()
+    (tmp_path / "_delta_log" / f"{0:020}.json").write_text("\n".join(map(json.dumps, actions)))
+    env = StreamExecutionEnvironment.create_local_environment(1)
+    source = DeltaSource.for_bounded_row_data(str(tmp_path)).build()
+    with env.from_source(source, None, "rows").execute_and_collect() as rows:
+        assert [tuple(row) for row in rows] == [
+            (one, "a") for one in range(100) if one not in (0, 3)
+        ]
+    with pytest.raises(FlowyarnError, match="cannot be overwritten: it has deletion vectors"):
+        committer = DeltaCommitter(str(tmp_path), DeltaTable(tmp_path))
+        committer.commit([Replacement("sink", 1, "", 0, ("a",))])

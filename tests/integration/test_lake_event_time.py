@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 from collections import Counter
 from collections.abc import Callable
+from itertools import islice
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -84,7 +85,11 @@ def cluster(start_cluster_of_module: Callable[..., Any]) -> Any:
 
 @pytest.mark.parametrize(
     ("parallelism", "computed", "column"),
-    [(1, ", at AS TO_TIMESTAMP_LTZ(ms, 3)", "at"), (2, "", "ts"), (3, ", at AS ts", "at")],
+    [
+        (1, ", at AS TO_TIMESTAMP_LTZ(ms + 0, 3)", "at"),
+        (2, ", at AS TO_TIMESTAMP_LTZ(ms, 3)", "at"),
+        (3, ", at AS ts + INTERVAL '0' SECOND", "at"),
+    ],
 )
 def test_windows_of_a_growing_table_have_all_rows_though_slots_die(
     parallelism: int,
@@ -153,27 +158,65 @@ def test_a_query_goes_by_the_times_of_files(table: Table) -> None:
     for ms in (30_000, 10_000, 20_000):
         table.append([("a", ms), ("a", ms + 15_000)])
     tables = StreamTableEnvironment.create(StreamExecutionEnvironment.create_local_environment(1))
-    definition = f"({COLUMNS}, at AS ts, WATERMARK FOR at AS SOURCE_WATERMARK())"
+    tables.get_config().set("table.local-time-zone", "UTC")
+
+    def read(time: str, options: str = "") -> list[tuple[int, float]]:
+        tables.execute_sql("DROP TABLE IF EXISTS t")
+        tables.execute_sql(
+            f"CREATE TABLE t ({COLUMNS}, at AS {time}, WATERMARK FOR at AS SOURCE_WATERMARK()) "
+            f"WITH ({table.options}{options})"
+        )
+        query = "SELECT ms, CAST(CURRENT_WATERMARK(at) AS TIMESTAMP(3)) FROM t"
+        with tables.execute_sql(query).collect() as rows:
+            return [(ms, (at - datetime.datetime(1970, 1, 1)).total_seconds()) for ms, at in rows]
+
+    begins = (10_000, 20_000, 30_000)
+    expected = [(ms + later, (ms - 1) / 1000) for ms in begins for later in (0, 15_000)]
+    assert read("ts") == read("TO_TIMESTAMP_LTZ(ms, 3)", ", 'watermark-column' = 'ms'") == expected
+    by_zone = "TO_TIMESTAMP(FROM_UNIXTIME(ms / 1000))"
     with pytest.raises(FlowyarnError, match="has no watermarks of its own"):
-        tables.execute_sql(f"CREATE TABLE unknown {definition} WITH ({table.options})")
-        tables.execute_sql("SELECT * FROM unknown")
-    for number, column in enumerate(
-        ["'ts'", "'ms', 'watermark-column-time-unit' = 'MILLISECONDS'"]
+        read(by_zone)
+    with pytest.raises(FlowyarnError, match="the event time 'at' is not the watermark-column 'ms'"):
+        read(by_zone, ", 'watermark-column' = 'ms'")
+
+
+def test_nothing_is_late_of_the_commits_that_are_there_at_the_start(table: Table) -> None:
+    for ms in (30_000, 10_000, 20_000, 5_000):
+        table.append([("a", ms)])
+    tables = StreamTableEnvironment.create(StreamExecutionEnvironment.create_local_environment(1))
+    start = {
+        "iceberg": "'streaming' = 'true', "
+        "'starting-strategy' = 'INCREMENTAL_FROM_EARLIEST_SNAPSHOT'",
+        "delta": "'mode' = 'streaming', 'startingVersion' = '0'",
+    }
+    tables.execute_sql(
+        f"CREATE TABLE t ({COLUMNS}, at AS TO_TIMESTAMP_LTZ(ms + 0, 3), WATERMARK FOR at AS at) "
+        f"WITH ({table.options}, {start[table.kind]})"
+    )
+    with tables.execute_sql("SELECT CURRENT_WATERMARK(at) FROM t").collect() as rows:
+        assert [row[0] for row in islice(rows, 4)] == [None] * 4
+
+
+def test_a_time_of_six_digits_meets_one_of_three(table: Table) -> None:
+    """Lake tables have microseconds, and most others milliseconds: both stay event time."""
+    table.append([("a", 1_000), ("b", 5_000)])
+    tables = StreamTableEnvironment.create(StreamExecutionEnvironment.create_local_environment(1))
+    for digits in (3, 6):
+        tables.execute_sql(
+            f"CREATE TABLE t{digits} (part STRING, ts TIMESTAMP({digits}), WATERMARK FOR ts AS ts) "
+            f"WITH ({table.options})"
+        )
+    near = (
+        "a.part = b.part AND a.ts BETWEEN b.ts - INTERVAL '1' SECOND AND b.ts + INTERVAL '1' SECOND"
+    )
+    for query, counts in (
+        ("(SELECT * FROM t6 UNION ALL SELECT * FROM t3)", [2, 2]),
+        (f"(SELECT a.ts FROM t6 a, t3 b WHERE {near})", [1, 1]),
+        (f"(SELECT a.ts FROM t3 a, t6 b WHERE {near})", [1, 1]),
     ):
-        options = f"{table.options}, 'watermark-column' = {column}"
-        tables.execute_sql(f"CREATE TABLE t{number} {definition} WITH ({options})")
-        query = f"SELECT ms, CURRENT_WATERMARK(at) FROM t{number}"
-        with tables.execute_sql(query).collect() as rows:
-            found = [(ms, (at - datetime.datetime(1970, 1, 1)).total_seconds()) for ms, at in rows]
-        assert found == [
-            (ms + later, (ms - 1) / 1000)
-            for ms in (10_000, 20_000, 30_000)
-            for later in (0, 15_000)
-        ]
-    with pytest.raises(FlowyarnError, match="watermark-column 'part' .* is a string"):
-        query = "SELECT * FROM t0 /*+ OPTIONS('watermark-column' = 'part') */"
-        with tables.execute_sql(query).collect() as rows:
-            list(rows)
+        windows = f"SELECT COUNT(*) FROM {query} GROUP BY TUMBLE(ts, INTERVAL '2' SECOND)"
+        with tables.execute_sql(windows).collect() as rows:
+            assert [row[0] for row in rows] == counts
 
 
 class WithWatermark(ProcessFunction):
@@ -194,6 +237,8 @@ def test_a_stream_goes_by_the_times_of_files(table: Table) -> None:
     stream = env.from_source(source.build(), WatermarkStrategy.no_watermarks(), "orders")
     with stream.process(WithWatermark()).execute_and_collect() as rows:
         assert list(rows) == [(-10, -11), (20, 19), (30, 29)]
+    with pytest.raises(FlowyarnError, match="watermark-column 'part' .* is a string"):
+        source.watermark_column("part").build().history().since(None)
 
 
 def test_later_commits_tell_their_times(table: Table) -> None:

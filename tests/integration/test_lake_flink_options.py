@@ -11,10 +11,12 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from deltalake import write_deltalake
-from iceberg import SCHEMA, TYPE, ids, new_catalog, new_table
+from iceberg import SCHEMA, TYPE, data_file, ids, new_catalog, new_table
 from pyarrow import parquet
 
 from flowyarn.common import Row
+from flowyarn.connectors.iceberg.committer import IcebergCommitter
+from flowyarn.connectors.iceberg.database import DatabaseTables
 from flowyarn.connectors.iceberg.history import Reading, Snapshots, StreamingStartingStrategy
 from flowyarn.datastream import RuntimeExecutionMode, StreamExecutionEnvironment
 from flowyarn.datastream.connectors.iceberg import IcebergSink, IcebergSource, TableLoader
@@ -216,3 +218,40 @@ def test_delta_as_its_guide_to_flink_has_it(tmp_path: Path) -> None:
     run("USE CATALOG delta")
     run(f"CREATE TABLE t (id BIGINT) WITH ('connector' = 'delta', 'table-path' = '{tmp_path}')")
     assert found(tables, "t", "'mode' = 'streaming', 'startingVersion' = 'latest'", 1) == [2]
+
+
+def test_a_commit_that_one_to_another_branch_overtakes_is_tried_again(
+    orders: TableLoader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    append(orders, 10)
+    committer, files = IcebergCommitter(orders, "audit"), [data_file(orders, "sink", 1)]
+    commit = DatabaseTables.commit_table
+
+    def overtaken(*arguments: Any) -> Any:
+        monkeypatch.undo()
+        append(orders, 20)
+        return commit(*arguments)
+
+    monkeypatch.setattr(DatabaseTables, "commit_table", overtaken)
+    assert committer.commit(files) == files
+    assert not committer.commit(files)
+    assert found(session(orders), "orders", "'branch' = 'audit'") == [1, 10, 20]
+    assert ids(orders) == [10, 20]
+
+
+def test_mistakes_have_their_mends(orders: TableLoader) -> None:
+    tables = session(orders)
+    tables.execute_sql("CREATE TABLE by_number (id INT, x DOUBLE) PARTITIONED BY (x)")
+    with pytest.raises(FlowyarnError, match="is divided by a floating-point number"):
+        tables.execute_sql("INSERT INTO by_number VALUES (1, 0.1)")
+    with pytest.raises(FlowyarnError, match="write.target-file-size-bytes of .* is wrong"):
+        hint = "/*+ OPTIONS('target-file-size-bytes' = 'x') */"
+        tables.execute_sql(f"INSERT INTO orders {hint} (id) VALUES (1)")
+    tables.execute_sql("USE CATALOG default_catalog")
+    with pytest.raises(FlowyarnError, match="there is no table") as caught:
+        tables.execute_sql("SELECT * FROM lake.sales.order_s")
+    assert "orders" in str(caught.value.hint)
+    env = StreamExecutionEnvironment.create_local_environment(1)
+    untyped = env.from_collection([1]).map(lambda one: Row(id=one))
+    with pytest.raises(FlowyarnError, match="takes Rows with named fields"):
+        IcebergSink.for_row_data(untyped).table_loader(orders).append()

@@ -158,8 +158,10 @@ class _Builder(Struct, dict=True):
     def _operator_blob(self, node: StreamNode) -> OperatorBlob:
         step, declared = node.transformation, self._declared[node.id]
         is_sink = isinstance(step.spec, SinkSpec)
+        bounded = True
         if isinstance(step.spec, SinkSpec):
             step.spec.sink.check_job(self.stream_graph.configuration)
+            bounded = is_bounded([step], asks_functions=not step.spec.sink.commits_at_once)
         return OperatorBlob(
             spec=step.spec,
             keys=step.keys,
@@ -169,7 +171,7 @@ class _Builder(Struct, dict=True):
             conversions=declared.conversions,
             declared_by=declared.declared_by,
             side_output_types=dict(node.side_output_types),
-            bounded=not is_sink or is_bounded([step]),
+            bounded=bounded,
             job_bounded=not is_sink or self._is_bounded,
             facts=facts_of(step.spec, step.keys, self.stream_graph.configuration),
         )

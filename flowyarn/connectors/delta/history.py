@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import logging
+import threading
+import weakref
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -26,6 +28,8 @@ logger = logging.getLogger(__name__)
 
 #: Stands for the version that a table has when the job starts.
 LATEST: Final = "latest"
+#: How long a process that exits waits for a look at a table (s).
+_EXIT_WAIT_S: Final = 10.0
 
 
 @dataclass(frozen=True)
@@ -75,8 +79,16 @@ class Versions(TableHistory):
         self._reading = reading
         self._filter = row_filter
         self._table: DeltaTable | None = None
+        # Python before 3.14 crashes if it exits while a daemon thread is inside `deltalake`. So a
+        # program with an embedded job waits for a look that has begun, and lets no other begin.
+        self._looking = threading.Lock()
+        weakref.finalize(self, self._looking.acquire, timeout=_EXIT_WAIT_S)
 
     def since(self, seen: int | None) -> Growth:
+        with self._looking:
+            return self._grown(seen)
+
+    def _grown(self, seen: int | None) -> Growth:
         reading = self._reading
         if self._table is None:
             is_once = reading.interval_ms is None

@@ -60,6 +60,7 @@ class DeltaSink(Sink):
     """
 
     two_phase = True
+    commits_at_once = False
     takes_columns = True
     only_reads = True
 

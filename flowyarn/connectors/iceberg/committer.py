@@ -95,7 +95,10 @@ class IcebergCommitter(Committer):
             cause = error.__cause__
             if isinstance(cause, append.CommittedElsewhereError):
                 return True
-            if not isinstance(cause, CommitFailedException | CommitStateUnknownException):
+            # A commit to another branch fails no requirement, but takes the next sequence number.
+            is_overtaken = "older than last sequence number" in str(cause)
+            is_conflict = isinstance(cause, CommitFailedException | CommitStateUnknownException)
+            if not (is_overtaken or is_conflict):
                 raise
             logger.warning("another writer was faster table=%s %s", self._loader, error.detail)
             return False

@@ -58,6 +58,7 @@ class IcebergSink(Sink):
     """
 
     two_phase = True
+    commits_at_once = False
     takes_columns = True
     only_reads = True
 
@@ -162,7 +163,10 @@ class IcebergLayout(Layout):
         self.layout_id = table.spec().spec_id
         codec = given.get(_CODEC, _CODECS[0]).lower()
         self.codec = "none" if codec == "uncompressed" else codec
-        self.target_bytes = parse_memory_size(given.get(_FILE_BYTES, str(self.target_bytes)))
+        try:
+            self.target_bytes = parse_memory_size(given.get(_FILE_BYTES, str(self.target_bytes)))
+        except ValueError as error:
+            raise ConfigurationError(f"{_FILE_BYTES} of {loader} is wrong: {error}") from error
         self._version = table.format_version
         self._plan = compute_statistics_plan(table.schema(), given)
         self._ids = parquet_path_to_id_mapping(table.schema())
@@ -229,8 +233,16 @@ def _check_writable(table: Table, loader: TableLoader, given: Mapping[str, str])
     elif given.get(_CODEC, _CODECS[0]).lower() not in _CODECS:
         reason = f"wants files compressed by {given[_CODEC]!r}"
         hint = f"there are {', '.join(_CODECS)}"
+    elif any(map(_is_floating, table.spec().partition_type(table.schema()).fields)):
+        # pyiceberg reads 0.1 as 0.10000000149 from manifests, and would write that back.
+        reason = "is divided by a floating-point number, which pyiceberg does not keep exactly"
+        hint = "divide it by a DECIMAL"
     if reason is not None:
         raise OutputTargetError(f"{loader} {reason}", hint=hint)
+
+
+def _is_floating(field: Any) -> bool:
+    return str(field.field_type) in ("float", "double")
 
 
 def _transforms(table: Table, name: str) -> list[tuple[str, Callable[[pa.Array], pa.Array]]]:

@@ -9,6 +9,7 @@ from flowyarn.connectors.base import Sink
 from flowyarn.connectors.iceberg.catalog import TableLoader
 from flowyarn.connectors.iceberg.committer import MAIN
 from flowyarn.connectors.lake.upserts import keyed
+from flowyarn.connectors.lake.writer import named_rows
 from flowyarn.errors import ConfigurationError
 from flowyarn.records.data_types import RowType
 from flowyarn.system.text import nearest
@@ -135,7 +136,8 @@ class SinkBuilder:
         if not subtasks.isdecimal() or not int(subtasks):
             raise ConfigurationError(f"{_PARALLELISM} is a number above 0, not {subtasks!r}")
         sink = self._new_sink(self._loader, options, keys, self._merged_type, overwrites, branch)
-        by = keys or self._hashed(table)
+        hashed = self._hashed(table)
+        by = keys or hashed
         added = (keyed(self._stream, by) if by else self._stream).sink_to(sink)
         return added.set_parallelism(int(subtasks)) if _PARALLELISM in options else added
 
@@ -165,7 +167,7 @@ class SinkBuilder:
 
         key = PROPERTIES[_DISTRIBUTION]
         mode = {**table.properties, **self._options}.get(key, "none").lower()
-        there = self._stream.get_type().get_field_names()
+        there = named_rows(self._stream.get_type(), str(self._loader)).get_field_names()
         fields = table.spec().fields
         plain = [one.source_id for one in fields if isinstance(one.transform, IdentityTransform)]
         names = [str(one) for one in map(table.schema().find_column_name, plain) if one in there]

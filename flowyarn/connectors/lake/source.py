@@ -16,6 +16,7 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from flowyarn.common.typeinfo import TypeInformation
@@ -170,12 +171,15 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         if error is not None:
             raise error
         assert growth is not None
+        commits = growth.commits
+        if self._seen is None:  # what is there at the start counts as one commit
+            commits = [list(chain(*commits))]
         self._seen = growth.seen
         part_bytes = self._part_bytes or self._shared_bytes(growth)
-        for commit in filter(None, growth.commits):
+        for commit in filter(None, commits):
             first, *others = [part for one in commit for part in _parts(one, part_bytes)]
             self._left += [replace(first, begins_commit=True), *others]
-        if self._by_time and any(growth.commits):
+        if self._by_time and any(commits):
             self._left = deque(sorted(self._left, key=lambda one: one.earliest_ms))
         self._complete = self._interval_ms is None
         self._serve()

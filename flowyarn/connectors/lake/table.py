@@ -14,10 +14,13 @@ from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvir
 from flowyarn.errors import ConfigurationError
 from flowyarn.table.connectors.base import Connector
 from flowyarn.table.plan.expressions import Expression
+from flowyarn.table.sql.nodes import Call, Literal, Name
 from flowyarn.table.table_descriptor import TableDescriptor
 
 #: The options of a table that name its `TimeColumn`, and the unit of its numbers.
 TIME_OPTIONS: Final = ("watermark-column", "watermark-column-time-unit")
+#: Precisions of TO_TIMESTAMP_LTZ -> what its number counts.
+_PRECISIONS: Final = {0: "SECONDS", 3: "MILLISECONDS"}
 
 
 class LakeTable(Connector, ABC):
@@ -70,16 +73,40 @@ class LakeTable(Connector, ABC):
 
 
 def time_column(table: TableDescriptor) -> TimeColumn | None:
-    """The column that a table's options name; else that of its WATERMARK, if files have it.
+    """The column of the files that has a table's event time: by its WATERMARK, or its options.
 
     Raises:
-        ConfigurationError: there is a unit without a column, or no such unit.
+        ConfigurationError: the options are wrong, or name another time than the WATERMARK does.
     """
     name, unit = map(table.options.get, TIME_OPTIONS)
-    if name is not None:
-        return TimeColumn(name, (unit or USUAL_UNIT).upper())
-    if unit is not None:
+    if name is None and unit is not None:
         raise ConfigurationError(f"{TIME_OPTIONS[1]} has no effect without {TIME_OPTIONS[0]}")
+    named = None if name is None else TimeColumn(name, (unit or USUAL_UNIT).upper())
     watermark = table.schema.watermark
-    stored = [one.name for one in table.schema.physical_fields]
-    return TimeColumn(watermark.column) if watermark and watermark.column in stored else None
+    if watermark is None:
+        return named
+    found = _stored_time(table, watermark.column)
+    if named is None or (found and found.name == name and (unit is None or found == named)):
+        return found
+    # A time that is computed in another way may lie hours before the bounds of files, as by a zone.
+    raise ConfigurationError(
+        f"the event time {watermark.column!r} is not the {TIME_OPTIONS[0]} {name!r}"
+        + (f" in {named.unit}" if unit else ""),
+        hint="leave the option out; or let the WATERMARK be for that column, or for "
+        f"TO_TIMESTAMP_LTZ({name}, 3)",
+    )
+
+
+def _stored_time(table: TableDescriptor, name: str) -> TimeColumn | None:
+    """The column of the files that is the same time as a column of the table, if any."""
+    stored = {one.name: one.data_type.name for one in table.schema.physical_fields}
+    expression = {one.name: one.expression for one in table.schema.columns}.get(name)
+    match expression or Name((name,)):
+        case Name(parts=(column,)) if stored.get(column, "").startswith("TIMESTAMP"):
+            return TimeColumn(column)
+        case Call(
+            name="TO_TIMESTAMP_LTZ", arguments=(Name(parts=(column,)), Literal(value=digits))
+        ):
+            if stored.get(column) == "BIGINT" and digits in _PRECISIONS:
+                return TimeColumn(column, _PRECISIONS[digits])
+    return None

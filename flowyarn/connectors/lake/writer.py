@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from flowyarn.common.typeinfo import RowTypeInfo
+from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
 from flowyarn.connectors.base import SinkWriter, SinkWriterContext
 from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.files.partitions import distinct_rows
@@ -143,10 +143,9 @@ class LakeWriter(SinkWriter):
                 hint="call env.enable_checkpointing(60_000), or SET "
                 "'execution.checkpointing.interval' = '1 min'",
             )
-        assert isinstance(context.input_type, RowTypeInfo), "see LakeSink"
         self._layout = layout
         self._context = context
-        self._type = context.input_type
+        self._type = named_rows(context.input_type, layout.name)
         self._folder = attempt_folder(layout.folder, context)
         #: The last checkpoint before the current records. (The context has 0 until the next one
         #: comes.)
@@ -274,6 +273,20 @@ class LakeWriter(SinkWriter):
         for file in [*self._open.values(), *[file for _, file, _ in self._closed]]:
             file.discard()
         self._open, self._closed = {}, []
+
+
+def named_rows(type_info: TypeInformation | None, table: str) -> RowTypeInfo:
+    """The type of a stream that is written to a table.
+
+    Raises:
+        ConfigurationError: it is not known to have Rows.
+    """
+    if not isinstance(type_info, RowTypeInfo):
+        raise ConfigurationError(
+            f"{table} takes Rows with named fields, and the stream's type is {type_info}",
+            hint="say it in the step before: output_type=Types.ROW_NAMED([...], [...])",
+        )
+    return type_info
 
 
 def check_columns(layout: Layout, names: Sequence[str]) -> None:

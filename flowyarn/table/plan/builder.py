@@ -26,6 +26,7 @@ from flowyarn.table.plan.expressions import (
     shifted,
     substitute,
     walk,
+    without_widening,
 )
 from flowyarn.table.plan.joins import Interval, Join
 from flowyarn.table.plan.ordering import Rank, Sort
@@ -293,11 +294,12 @@ def _distance(condition: Expression, times: list[int], width: int) -> tuple[str,
 
 def _moved_time(expression: Expression, times: list[int]) -> tuple[int, int] | None:
     """An event time, and the interval that is added to it (ms)."""
+    expression = without_widening(expression)
     if isinstance(expression, Reference):
         return (expression.index, 0) if expression.index in times else None
     if not isinstance(expression, Apply) or expression.function not in "+-":
         return None
-    time, interval = expression.arguments
+    time, interval = map(without_widening, expression.arguments)
     is_interval = isinstance(interval, Constant) and interval.data_type.name == "INTERVAL_DAY_TIME"
     if not isinstance(time, Reference) or time.index not in times or not is_interval:
         return None

@@ -235,3 +235,17 @@ def _both(left: Expression, right: Expression) -> Expression:
     """What is true where two conditions are."""
     nullable = left.data_type.nullable or right.data_type.nullable
     return Apply(DataTypes.BOOLEAN(nullable), "AND", (left, right))
+
+
+def without_widening(expression: Expression) -> Expression:
+    """The time behind casts that only give it more digits: these change no value.
+
+    Such casts are made where a TIMESTAMP(3) meets a TIMESTAMP(6), as lake tables have them.
+    """
+    while isinstance(expression, CastTo):
+        given, wanted = expression.value.data_type, expression.data_type
+        is_time = given.name == wanted.name and given.name.startswith("TIMESTAMP")
+        if not is_time or wanted.parameters < given.parameters:
+            break
+        expression = expression.value
+    return expression

@@ -22,6 +22,7 @@ from flowyarn.table.plan.expressions import (
     Reference,
     origin,
     uncast,
+    without_widening,
 )
 from flowyarn.table.plan.traits import (
     OF_ALL,
@@ -275,7 +276,7 @@ class Calc(RelationOfOne):
             start, end = places[given.window.start][0], places[given.window.end][0]
             window = replace(given.window, start=start, end=end)
         times = {}
-        for index, (_, column) in enumerate(self.columns):
+        for index, column in enumerate([without_widening(one) for _, one in self.columns]):
             if isinstance(column, Reference) and column.index in given.times:
                 times[index] = given.times[column.index]
             elif isinstance(column, Apply) and column.function == "PROCTIME":

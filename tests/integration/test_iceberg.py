@@ -447,6 +447,5 @@ def test_a_table_that_is_not_there(catalog: CatalogLoader) -> None:
         IcebergSource.for_row_data().table_loader(loader).build()
     env = StreamExecutionEnvironment.get_execution_environment()
     rows = env.from_collection([(1,)], Types.ROW_NAMED(["id"], [Types.LONG()]))
-    IcebergSink.for_row_data(rows).table_loader(loader).append()
     with pytest.raises(FlowyarnError, match=r"no Iceberg table sales\.order"):
-        env.execute()
+        IcebergSink.for_row_data(rows).table_loader(loader).append()

@@ -36,6 +36,8 @@ HADOOP_FOLDER = "hadoop-conf"
 KEYTAB_FILE, KRB5_FILE = "krb5.keytab", "krb5.conf"
 #: The file with Hadoop's tokens, under all names of their services. Each container writes its own.
 TOKENS_FILE = "hadoop-tokens"
+#: The file with the token for a Hive Metastore, which all containers get as they get the secret.
+METASTORE_TOKEN_FILE = "metastore-token"
 #: The environment variable with the value of `security.kerberos.access.hadoopFileSystems`.
 FILE_SYSTEMS_VARIABLE = "FLOW_HADOOP_FILE_SYSTEMS"
 #: The environment variable with the names of the files that `yarn.ship-files` and

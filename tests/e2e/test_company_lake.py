@@ -71,7 +71,9 @@ def company(web_pages: str) -> Iterator[Company]:
             metastore.stop()
 
 
-@pytest.mark.parametrize(("has_keytab", "web_pages"), [(False, "rpc"), (True, "web")])
+@pytest.mark.parametrize(
+    ("has_keytab", "web_pages"), [(False, "rpc"), (True, "rpc"), (False, "web")]
+)
 def test_a_cluster_of_one_job_fills_an_iceberg_table(has_keytab: bool, company: Company) -> None:
     """Each row is there once, though the TaskManager is killed."""
     alice, folder = company.alice, company.new_folder()

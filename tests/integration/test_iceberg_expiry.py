@@ -177,10 +177,10 @@ def test_a_reader_that_is_behind_skips_nothing(catalog: CatalogLoader) -> None:
     reader = Snapshots(loader, ["id"], Reading(interval_ms=1), None)
     empty = reader.since(None).seen
     made = grow(loader, 1, 2, 3)
-    assert len(reader.since(empty).files) == 3
+    assert len(reader.since(empty).commits) == 3
     since = StreamingStartingStrategy.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP
     by_time = Snapshots(loader, ["id"], Reading(interval_ms=1, strategy=since, start_ms=1), None)
-    assert len(by_time.since(None).files) == 3
+    assert len(by_time.since(None).commits) == 3
     expire_at(loader.load(), later(6))
     for seen in (empty, made[0]):
         with pytest.raises(InputError, match="have expired before this job has read them"):
@@ -188,7 +188,7 @@ def test_a_reader_that_is_behind_skips_nothing(catalog: CatalogLoader) -> None:
     with pytest.raises(InputError, match="since 1 ms may have expired"):
         by_time.since(None)
     grow(loader, 4)
-    assert len(reader.since(made[2]).files) == 1
+    assert len(reader.since(made[2]).commits) == 1
 
 
 @pytest.mark.parametrize("key", ["gc.enabled", "history.expire.max-snapshot-age-ms"])

@@ -12,10 +12,12 @@ from flowyarn.errors import ClusterError
 from flowyarn.hadoop.application_folder import (
     FILE_SYSTEMS_VARIABLE,
     HADOOP_FOLDER,
+    METASTORE_TOKEN_FILE,
     TOKENS_FILE,
 )
 from flowyarn.hadoop.tokens import (
     FILE_VARIABLE,
+    Credentials,
     addresses,
     container_credentials,
     name_nodes,
@@ -105,6 +107,8 @@ class YarnContainer:
         given = container_credentials()
         if not given.tokens:
             return
+        if (shipped := self.folder / METASTORE_TOKEN_FILE).exists():
+            given = given.replaced(Credentials.from_bytes(shipped.read_bytes()).tokens)
         names = name_nodes(self.hadoop_site(), other_file_systems())
         path = self.folder / TOKENS_FILE
         write_private(path, given.named(addresses(names)).to_bytes())

@@ -1,6 +1,7 @@
 """The tokens that an application begins with, where there is Kerberos: for HDFS, YARN and Hive.
 
-YARN renews them as long as they can be renewed; the JobManager does that for Hive's.
+YARN renews them as long as they can be renewed; the JobManager does that for Hive's. That one is
+shipped as a file: skein's driver, which submits where web servers believe nobody, takes no tokens.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from flowyarn_engine.entrypoint.yarn_tokens import TokenSource, file_systems, fo
 def application_tokens(
     hadoop: HadoopConfiguration, resource_manager: ResourceManager, others: Iterable[str]
 ) -> list[Token]:
-    """Ask for them, by this user's ticket.
+    """Ask for those of HDFS and YARN, by this user's ticket.
 
     Args:
         others: URLs of further file systems (security.kerberos.access.hadoopFileSystems).
@@ -33,8 +34,7 @@ def application_tokens(
     for_hdfs = TokenSource(None, renewer, systems).tokens()
     for_yarn = resource_manager.delegation_token(renewer)
     found = [*for_hdfs, for_service(for_yarn, ",".join(hadoop.resource_manager_addresses))]
-    named = [for_service(one, _by_address(hadoop, one.service)) for one in found]
-    return [*named, *metastore_tokens(hadoop.user)]
+    return [for_service(one, _by_address(hadoop, one.service)) for one in found]
 
 
 def metastore_tokens(user: str) -> list[Token]:

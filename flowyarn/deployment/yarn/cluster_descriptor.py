@@ -19,6 +19,7 @@ from flowyarn.config import options
 from flowyarn.config.file import LOGGING_FILE, find_config_dir
 from flowyarn.deployment.cluster_configuration import cluster_configuration
 from flowyarn.deployment.interrupts import postponed_interrupts
+from flowyarn.deployment.yarn.application_tokens import metastore_tokens
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.deployment.yarn.preparation import Preparation
 from flowyarn.deployment.yarn.shipped_files import ShippedFiles, shipped_files
@@ -33,12 +34,13 @@ from flowyarn.hadoop.application_folder import (
     HADOOP_FOLDER,
     KEYTAB_FILE,
     KRB5_FILE,
+    METASTORE_TOKEN_FILE,
     SECRET_FILE,
     SHIPPED_VARIABLE,
 )
 from flowyarn.hadoop.hdfs import PATIENCE_VARIABLE
 from flowyarn.hadoop.kerberos import principal
-from flowyarn.hadoop.tokens import RENEWED_VARIABLE
+from flowyarn.hadoop.tokens import RENEWED_VARIABLE, Credentials, write_private
 from flowyarn.system.standard_streams import say
 
 if TYPE_CHECKING:
@@ -210,6 +212,10 @@ class YarnClusterDescriptor:
             CONFIGURATION_FILE: _written(folder / CONFIGURATION_FILE, self._cluster_conf()),
             SECRET_FILE: _written(folder / SECRET_FILE, _new_secret()),
         }
+        hadoop = self._prepared.hadoop
+        if hadoop.kerberos and (tokens := metastore_tokens(hadoop.user)):
+            write_private(folder / METASTORE_TOKEN_FILE, Credentials(tuple(tokens)).to_bytes())
+            both[METASTORE_TOKEN_FILE] = str(folder / METASTORE_TOKEN_FILE)
         conf = find_config_dir(None)
         if conf is not None and (conf / LOGGING_FILE).is_file():
             both[LOGGING_FILE] = str(conf / LOGGING_FILE)

@@ -54,6 +54,11 @@ class Mechanism(ABC):
     done = False
     layer = _PLAIN
 
+    @property
+    def wraps(self) -> bool:
+        """Whether messages are protected at all."""
+        return self.layer != _PLAIN
+
     @abstractmethod
     def first(self) -> bytes:
         """What to begin with."""
@@ -233,7 +238,7 @@ class SaslChannel:
 
     def send(self, data: bytes) -> None:
         """Send a message, in as many pieces as the server's buffer wants."""
-        if self._mechanism.layer == _PLAIN:
+        if not self._mechanism.wraps:
             self._inner.send(struct.pack(">I", len(data)) + data)
             return
         for begin in range(0, len(data), _PIECE_BYTES):
@@ -243,4 +248,4 @@ class SaslChannel:
     def receive(self) -> bytes:
         """The next piece."""
         data = self._take(struct.unpack(">I", self._take(4))[0])
-        return data if self._mechanism.layer == _PLAIN else self._mechanism.unwrap(data)
+        return self._mechanism.unwrap(data) if self._mechanism.wraps else data

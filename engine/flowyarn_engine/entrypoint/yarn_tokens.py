@@ -6,16 +6,13 @@ TaskManagers are given them over the control stream. The keytab stays in the Job
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
 import os
-import urllib.request
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Final
-from urllib.parse import urlencode
+from typing import Final
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
@@ -23,9 +20,8 @@ from flowyarn.errors import ClusterError
 from flowyarn.hadoop.application_folder import KEYTAB_FILE, KRB5_FILE
 from flowyarn.hadoop.gssapi import Keytab
 from flowyarn.hadoop.hdfs import patience_s
-from flowyarn.hadoop.kerberos import cluster_opener
+from flowyarn.hadoop.name_node import NameNode
 from flowyarn.hadoop.tokens import (
-    HDFS_KIND,
     Credentials,
     Token,
     addresses,
@@ -44,10 +40,6 @@ logger = logging.getLogger(__name__)
 RENEWAL_SHARE: Final = 0.75
 #: The shortest and longest pause between two tries (s); a NameNode may be failing over.
 RETRY_MIN_S, RETRY_MAX_S = 2.0, 60.0
-#: How long a NameNode may take to answer (s).
-TIMEOUT_S: Final = 20.0
-
-_WEB_PORT, _WEB_PORT_TLS = 9870, 9871
 
 
 @dataclass(frozen=True)
@@ -56,29 +48,23 @@ class FileSystem:
 
     Attributes:
         service: which tokens it takes: "ha-hdfs:NAME", or "host:port".
-        web: the URLs of its NameNodes' web servers.
+        name_nodes: "host:port" of their RPC.
     """
 
     service: str
-    web: tuple[str, ...]
+    name_nodes: tuple[str, ...]
 
 
 def file_systems(site: Mapping[str, str], urls: Iterable[str]) -> Iterator[FileSystem]:
     """What Hadoop's configuration says of these file systems."""
-    tls = site.get("dfs.http.policy") == "HTTPS_ONLY"
-    scheme, port = ("https", _WEB_PORT_TLS) if tls else ("http", _WEB_PORT)
-    key = f"dfs.namenode.{scheme}-address"
     for url in dict.fromkeys(urls):
         name = url.removeprefix("hdfs://").strip("/")
-        host, _, rpc_port = name.partition(":")
-        if rpc_port:
-            known = site.get(key, "") if name in site.get("fs.defaultFS", "") else ""
-            address = known.replace("0.0.0.0", host) or f"{host}:{port}"
-            yield FileSystem(name, (f"{scheme}://{address}",))
+        if ":" in name:
+            yield FileSystem(name, (name,))
             continue
         members = [part.strip() for part in site.get(f"dfs.ha.namenodes.{name}", "").split(",")]
-        configured = [site.get(f"{key}.{name}.{member}", "") for member in members]
-        yield FileSystem(f"ha-hdfs:{name}", tuple(f"{scheme}://{one}" for one in configured if one))
+        configured = [site.get(f"dfs.namenode.rpc-address.{name}.{one}", "") for one in members]
+        yield FileSystem(f"ha-hdfs:{name}", tuple(filter(None, configured)))
 
 
 def shipped_keytab(folder: Path, principal: str) -> Keytab | None:
@@ -100,7 +86,7 @@ class TokenSource:
     """
 
     def __init__(self, keytab: Keytab | None, renewer: str, systems: Iterable[FileSystem]) -> None:
-        self._opener = cluster_opener(keytab)
+        self._keytab = keytab
         self._renewer = renewer
         self._systems = list(systems)
 
@@ -110,7 +96,7 @@ class TokenSource:
         Raises:
             ClusterError: a file system gives none.
         """
-        return [self._token(system)[0] for system in self._systems]
+        return [self._ask(system, renews=False)[0] for system in self._systems]
 
     def fetch(self) -> tuple[list[Token], int]:
         """A token for each file system, and when the first of them ends (ms since 1970).
@@ -120,33 +106,19 @@ class TokenSource:
         Raises:
             ClusterError: a file system gives none.
         """
-        tokens, ends = [], []
-        for system in self._systems:
-            token, text = self._token(system)
-            tokens.append(token)
-            query = {"op": "RENEWDELEGATIONTOKEN", "token": text}
-            ends.append(int(self._ask(system, "PUT", query)["long"]))
-        return tokens, min(ends)
+        found = [self._ask(system, renews=True) for system in self._systems]
+        return [token for token, _ in found], min([end_ms for _, end_ms in found])
 
-    def _token(self, system: FileSystem) -> tuple[Token, str]:
-        """A new one; also as the NameNode's web server has it."""
-        query = {"op": "GETDELEGATIONTOKEN", "renewer": self._renewer}
-        text = str(self._ask(system, "GET", query)["Token"]["urlString"])
-        # The web server calls its token by another kind, but the same token serves HDFS's RPC, too.
-        token = replace(Token.from_url_string(text), kind=HDFS_KIND)
-        return for_service(token, system.service), text
-
-    def _ask(self, system: FileSystem, method: str, query: Mapping[str, str]) -> dict[str, Any]:
+    def _ask(self, system: FileSystem, *, renews: bool) -> tuple[Token, int]:
+        """A new token; and its end if it is renewed, else 0."""
         problems = []
-        for web in system.web:  # of two NameNodes one is in standby and refuses requests
-            url = f"{web}/webhdfs/v1/?{urlencode(query)}"
-            request = urllib.request.Request(url, method=method)
+        for address in system.name_nodes:  # of two NameNodes one is in standby and refuses calls
             try:
-                with self._opener.open(request, timeout=TIMEOUT_S) as answer:
-                    said: dict[str, Any] = json.load(answer)
-                    return said
-            except (OSError, ValueError) as error:
-                problems.append(f"{web}: {error}")
+                with closing(NameNode(address, self._keytab)) as name_node:
+                    token = for_service(name_node.new_token(self._renewer), system.service)
+                    return token, name_node.renew(token) if renews else 0
+            except OSError as error:
+                problems.append(f"{address}: {error}")
         raise ClusterError(f"{system.service} gives no token", detail="; ".join(problems))
 
 

@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import json
+import socket
 import threading
 from collections.abc import Iterator
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
-from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
 from flowyarn.errors import ClusterError
-from flowyarn.hadoop.gssapi import Keytab
 from flowyarn.hadoop.tokens import (
     FILE_VARIABLE,
     HDFS_KIND,
@@ -122,66 +119,43 @@ def test_a_name_node_that_is_away_is_asked_again(monkeypatch: pytest.MonkeyPatch
 
 SITE = {
     "fs.defaultFS": "hdfs://nn:8020",
-    "dfs.namenode.http-address": "0.0.0.0:50070",
     "dfs.ha.namenodes.ns": "a, b",
-    "dfs.namenode.http-address.ns.a": "one:9870",
-    "dfs.namenode.http-address.ns.b": "two:9870",
+    "dfs.namenode.rpc-address.ns.a": "one:8020",
+    "dfs.namenode.rpc-address.ns.b": "two:8020",
 }
 
 
 def test_where_tokens_come_from() -> None:
     urls = ["hdfs://nn:8020", "hdfs://ns", "hdfs://other:9000/", "hdfs://ns"]
     assert list(file_systems(SITE, urls)) == [
-        FileSystem("nn:8020", ("http://nn:50070",)),
-        FileSystem("ha-hdfs:ns", ("http://one:9870", "http://two:9870")),
-        FileSystem("other:9000", ("http://other:9870",)),
+        FileSystem("nn:8020", ("nn:8020",)),
+        FileSystem("ha-hdfs:ns", ("one:8020", "two:8020")),
+        FileSystem("other:9000", ("other:9000",)),
     ]
 
 
-class NameNode(BaseHTTPRequestHandler):
-    """Gives a token to everybody, good until 5000; /standby/ refuses."""
+def test_each_name_node_is_asked_and_says_why_it_gives_no_token() -> None:
+    """(Real ones give tokens in tests/e2e/test_company_*.py and test_expired_tokens.py.)"""
+    refusal = b"\x0f\x10\x01\x22\x07Standby\x2a\x02no"
+    answers = [len(refusal).to_bytes(4) + refusal, b"HTTP/1.1 400 Bad Request", b""]
 
-    def do_GET(self) -> None:
-        query = parse_qs(urlsplit(self.path).query)
-        if self.path.startswith("/standby/"):
-            self.answer(403, {"RemoteException": {"exception": "StandbyException"}})
-        elif query["op"] == ["GETDELEGATIONTOKEN"]:
-            given = token("1.2.3.4:9870", "WEBHDFS delegation", query["renewer"][0].encode())
-            self.answer(200, {"Token": {"urlString": given.url_string}})
-        else:
-            assert Token.from_url_string(query["token"][0]).identifier == b"alice"
-            self.answer(200, {"long": 5000})
+    def answer() -> None:
+        for said in answers:
+            with server.accept()[0] as connection:
+                connection.sendall(said)
+                connection.shutdown(socket.SHUT_WR)
+                while connection.recv(1024):
+                    continue
 
-    do_PUT = do_GET
-
-    def answer(self, status: int, said: Any) -> None:
-        data = json.dumps(said).encode()
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(data)))
-        self.end_headers()
-        self.wfile.write(data)
-
-    def log_message(self, *args: object) -> None:
-        pass
-
-
-def test_the_name_node_that_serves_gives_tokens() -> None:
-    server = HTTPServer(("127.0.0.1", 0), NameNode)
-    thread = threading.Thread(target=server.serve_forever, args=(0.01,))
-    thread.start()
-    web = f"http://127.0.0.1:{server.server_port}"
-    keytab = Keytab("/none", "", "/none")
-    try:
-        pair = FileSystem("ha-hdfs:ns", (f"{web}/standby", web))
-        (one,), end_ms = TokenSource(keytab, "alice", [pair]).fetch()
-        assert (one.kind, one.service, one.identifier) == (HDFS_KIND, "ha-hdfs:ns", b"alice")
-        assert end_ms == 5000
-        with pytest.raises(ClusterError, match="ha-hdfs:ns gives no token"):
-            TokenSource(keytab, "alice", [FileSystem("ha-hdfs:ns", (f"{web}/standby",))]).fetch()
-    finally:
-        server.shutdown()
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        thread = threading.Thread(target=answer)
+        thread.start()
+        three = FileSystem("ha-hdfs:ns", (f"127.0.0.1:{server.getsockname()[1]}",) * 3)
+        with pytest.raises(ClusterError, match="ha-hdfs:ns gives no token") as caught:
+            TokenSource(None, "alice", [three]).fetch()
         thread.join()
-        server.server_close()
+    reasons = [one.partition(": ")[2] for one in str(caught.value.detail).split("; ")]
+    assert reasons == ["Standby: no", "it is no NameNode", "it has closed the connection"]
 
 
 def test_only_an_application_with_a_keytab_logs_in(container: Path) -> None:

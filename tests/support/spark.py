@@ -66,6 +66,8 @@ def running_spark(folder: Path, metastore_port: int) -> Iterator[Spark]:
         "sql.catalog.lake.cache-enabled": "false",
     }
     command = ["java", "-Xmx1500m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+    # Spark compiles each query, and Java would tell of a full cache between the answers.
+    command.append("-XX:ReservedCodeCacheSize=256m")
     command += [f"--add-opens=java.base/{one}=ALL-UNNAMED" for one in (*_OPENED, *_OPENED_SUN)]
     command += [f"-Dspark.{key}={value}" for key, value in settings.items()]
     command += [f"-Djava.io.tmpdir={folder}", "-cp", f"{_jars()}/*"]

@@ -12,6 +12,7 @@ import textwrap
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 from ports import free_port
 
@@ -50,7 +51,7 @@ def command(request: pytest.FixtureRequest) -> tuple[object, ...]:
 
 
 def refused(
-    user: User, command: tuple[object, ...], timeout: float = 100, **environ: str | None
+    user: User, command: tuple[object, ...], timeout: float = DEADLINE_S, **environ: str | None
 ) -> str:
     """Run what must fail. Returns: its complaint, of one line, perhaps with a detail and a hint.
 
@@ -67,9 +68,8 @@ def refused(
     wait_until(
         lambda: not [one for one in user.applications() if one["state"] == "RUNNING"],
         "the application ends",
-        20,
     )
-    wait_until(lambda: files_of(user) == before, f"{files_of(user) - before} are removed", 20)
+    wait_until(lambda: files_of(user) == before, f"{files_of(user) - before} are removed")
     return ran.stderr[ran.stderr.index("error: ") :]
 
 

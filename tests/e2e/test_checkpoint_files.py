@@ -15,6 +15,7 @@ from checkpoint_cases import *  # noqa: F403
 from checkpoint_cases import Place
 from checkpoint_failures import *  # noqa: F403
 from checkpoint_job import *  # noqa: F403
+from deadline import DEADLINE_S
 from hadoop import Hadoop, wait_until
 
 from flowyarn.connectors.files.filesystems import join
@@ -99,8 +100,8 @@ def test_a_name_node_that_hangs_is_given_up_and_may_do_it_later(
                 call()
     finally:
         os.kill(name_node, signal.SIGCONT)
-    wait_until(lambda: place.files.exists(place.path("new")), "it is renamed", 20)
-    wait_until(lambda: place.files.read(place.path("a.state")) == b"state", "it is complete", 20)
+    wait_until(lambda: place.files.exists(place.path("new")), "it is renamed")
+    wait_until(lambda: place.files.read(place.path("a.state")) == b"state", "it is complete")
     for thread in threading.enumerate():
         if thread.name == "remote file system":  # one that answers as Python ends aborts it
             thread.join()
@@ -121,5 +122,5 @@ sys.exit(os.wait()[1])
 
 def test_a_forked_process_has_a_client_of_its_own(place: Place) -> None:
     with run(FORKS, place.folder) as program:
-        assert program.wait(60) == 0
+        assert program.wait(DEADLINE_S) == 0
     assert place.files.read(place.path("child")) == b"parent"

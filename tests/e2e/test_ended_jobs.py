@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from browser import chromium
+from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 from ports import free_port
 
@@ -54,7 +55,7 @@ def history_server(user: User, folder: str) -> Iterator[int]:
         yield port
     finally:
         server.terminate()
-        _, told = server.communicate(timeout=30)
+        _, told = server.communicate(timeout=DEADLINE_S)
         assert server.returncode == 0, told
 
 

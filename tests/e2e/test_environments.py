@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from hadoop import ENDED, Hadoop, User
 
 pytestmark = pytest.mark.timeout(600)
@@ -204,7 +205,7 @@ def test_an_interpreter_of_the_nodes(session: Session) -> None:
     said = eval(session.run(body, "-pyexec", "/usr/bin/python3.11"))
     assert said == ("/usr/bin/python3.11", "/usr/lib/python3.11")
     process = session.start(body, "-pyexec", "/usr/bin/no-such-python")
-    _, err = process.communicate(timeout=120)
+    _, err = process.communicate(timeout=DEADLINE_S)
     assert process.returncode == 1
     assert "slots cannot run with /usr/bin/no-such-python" in err
 

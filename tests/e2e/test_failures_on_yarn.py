@@ -15,6 +15,7 @@ from typing import Any
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 
 from flowyarn.hadoop.application_folder import ApplicationFolder, JobManagerAddress, base_url
@@ -102,7 +103,7 @@ class Session:
         headers = {"Authorization": f"Bearer {token}"}
         request = urllib.request.Request(address.rest + path, headers=headers)
         context = pinned_context(authority)
-        with urllib.request.urlopen(request, timeout=20, context=context) as answer:
+        with urllib.request.urlopen(request, timeout=DEADLINE_S, context=context) as answer:
             return json.load(answer)
 
     def task_managers(self) -> dict[str, psutil.Process]:
@@ -147,7 +148,7 @@ def session(hadoop: Hadoop) -> Iterator[Session]:
     started.stop()
 
 
-def ended(process: subprocess.Popen[str], timeout: float = 60) -> str:
+def ended(process: subprocess.Popen[str], timeout: float = DEADLINE_S) -> str:
     """What a command had to say when it has ended, which it does with a failure."""
     out, err = process.communicate(timeout=timeout)
     assert process.returncode == 1, out + err
@@ -170,7 +171,7 @@ def runs_on(session: Session, count: int, job_id: str) -> dict[str, psutil.Proce
         tasks = session.ask(f"/jobs/{job_id}")["vertices"][0]
         return tasks["status"] == "RUNNING" and tasks["tasks"]["RUNNING"] == count
 
-    wait_until(ready, f"{count} tasks run", timeout=90)
+    wait_until(ready, f"{count} tasks run")
     found = session.task_managers()
     assert len(found) == count
     return found
@@ -184,7 +185,7 @@ def test_a_killed_task_manager_fails_its_job_with_a_reason_and_is_replaced(
 
     process.send_signal(signal.SIGKILL)
 
-    said = ended(job, timeout=20)
+    said = ended(job)
     assert name in said and "SIGKILL" in said
     others = wait_until(lambda: session.task_managers().keys() - {name}, "another TaskManager")
     assert len(others) == 1
@@ -204,7 +205,7 @@ def test_a_job_with_checkpoints_outlives_its_task_manager(session: Session) -> N
     wait_until(lambda: completed() > 2, "checkpoints are taken")
     process.send_signal(signal.SIGKILL)
 
-    out, err = job.communicate(timeout=120)
+    out, err = job.communicate(timeout=DEADLINE_S)
     assert job.returncode == 0, out + err
     assert "restarted from checkpoint" in out + err and name in out + err
     lines = files.cat_file(target).decode().split("\n")
@@ -225,7 +226,7 @@ def test_a_job_grows_is_stopped_and_goes_on_from_hdfs(session: Session) -> None:
     assert len(session.task_managers()) == 2, "YARN has brought another one"
     stopped = user.flow("stop", *where, job_id)
     assert stopped.returncode == 0, stopped.stderr
-    out, err = first.communicate(timeout=30)
+    out, err = first.communicate(timeout=DEADLINE_S)
     assert first.returncode == 0, out + err
 
     [savepoint] = re.findall(
@@ -249,7 +250,7 @@ def test_a_container_that_yarn_kills_for_memory_says_so_with_the_numbers(session
     [(name, process)] = runs_on(session, 1, submitted(job)).items()
     process.suspend()  # so that it does not see to its slots itself
 
-    said = ended(job, timeout=100)
+    said = ended(job)
 
     assert name in said and "killed by YARN" in said, said
     assert re.search(r"Current usage: \S+ MB of 512 MB physical memory used", said), said
@@ -259,7 +260,7 @@ def test_a_container_that_yarn_kills_for_memory_says_so_with_the_numbers(session
 def test_task_managers_come_on_demand_and_idle_ones_go(session: Session) -> None:
     job = session.run(SLEEPY, 3, 600)
     runs_on(session, 3, submitted(job))
-    out, err = job.communicate(timeout=90)
+    out, err = job.communicate(timeout=DEADLINE_S)
     assert job.returncode == 0, out + err
     wait_until(lambda: len(session.task_managers()) == 1, "those beyond the minimum are given back")
     running = [c for c in session.hadoop.containers(session.id) if c["state"] == "RUNNING"]
@@ -284,9 +285,9 @@ def test_after_the_application_master_is_killed_the_session_goes_on_elsewhere(
         now = session.address
         return now if now is not None and now.attempt == 2 else None
 
-    second = wait_until(moved, "the second attempt", timeout=120)
+    second = wait_until(moved, "the second attempt")
     assert second is not None and second.rpc != first.rpc and second.epoch != first.epoch
     job = session.run(SLEEPY, 1, 20)
-    out, err = job.communicate(timeout=90)
+    out, err = job.communicate(timeout=DEADLINE_S)
     assert job.returncode == 0, out + err
     session.stop()

@@ -20,6 +20,7 @@ from typing import Any
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 from hadoop import TOOL, Hadoop, User, run_tool, wait_until
 from ports import free_port
 
@@ -65,7 +66,7 @@ def shell(home: Path, line: str) -> subprocess.CompletedProcess[str]:
         ["bash", "-c", f'set -e; eval "$({TOOL} env --home {home})"; {line}'],
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=DEADLINE_S,
     )
 
 
@@ -219,7 +220,7 @@ def test_containers_see_nothing_of_this_machine(user: User) -> None:
     )
     app = run_in_container(user, script)
     assert app["finalStatus"] == "SUCCEEDED", app["diagnostics"]
-    logs = wait_until(lambda: logs_of(user, app["id"]), "logs are aggregated", timeout=20)
+    logs = wait_until(lambda: logs_of(user, app["id"]), "logs are aggregated")
     for name in ("checkout", "interpreter", "client", "libraries"):
         assert f"\n{name}=0\n" in f"\n{logs}", logs
     assert "FLOW=0 VENV=\n" in logs

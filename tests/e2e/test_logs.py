@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 
 #: Prints and logs numbers as fast as it can, until it is cancelled or killed, or up to a limit.
@@ -104,7 +105,7 @@ class Follower:
         assert found is not None
         return found
 
-    def end(self, timeout: float = 90) -> str:
+    def end(self, timeout: float = DEADLINE_S) -> str:
         """Wait for its end; what it said on standard error."""
         assert self._process.stderr is not None
         self._process.wait(timeout)
@@ -173,7 +174,7 @@ def test_every_line_once_across_a_death_and_the_end(session: Session, hadoop: Ha
             for process in hadoop.processes(victim):
                 with contextlib.suppress(ProcessLookupError):
                     process.send_signal(signal.SIGKILL)
-            first.communicate(timeout=60)
+            first.communicate(timeout=DEADLINE_S)
             assert first.returncode == 1
         done = session.run("second", 20_000)
         assert done.returncode == 0, done.stderr

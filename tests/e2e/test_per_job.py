@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 
 SIZES = ("-yjm", "768", "-ytm", "512")
@@ -129,7 +130,7 @@ def ended(user: User, application_id: str, status: str) -> dict[str, Any]:
     """The application, which has ended so and has left nothing."""
     app = user.hadoop.wait_for_state(application_id)
     assert app["finalStatus"] == status, app["diagnostics"]
-    wait_until(lambda: not user.hadoop.left_of(application_id), "nothing is left", 20)
+    wait_until(lambda: not user.hadoop.left_of(application_id), "nothing is left")
     return app
 
 
@@ -192,7 +193,7 @@ def test_a_detached_job_is_stopped_and_says_where_its_savepoint_is(user: User) -
         assert said.returncode == 0 or "do not all run" in said.stderr, said.stderr
         return said.stdout if said.returncode == 0 else ""
 
-    said = wait_until(stopped, "the job runs, and is stopped", 60)
+    said = wait_until(stopped, "the job runs, and is stopped")
     assert re.search(r"Path: hdfs://\S+/\.flowyarn/savepoints/savepoint-\S+", said)
     ended(user, application_id, "SUCCEEDED")
 
@@ -203,7 +204,7 @@ def test_ctrl_c_cancels_where_that_was_asked_for(user: User) -> None:
     ) as running:
         assert running.stdout and "has been submitted" in running.stdout.readline()
         running.send_signal(signal.SIGINT)
-        _, said = running.communicate(timeout=60)
+        _, said = running.communicate(timeout=DEADLINE_S)
         assert running.returncode == 130
         assert "Cancelled job" in said
         ended(user, newest(user)["id"], "KILLED")
@@ -215,7 +216,7 @@ def test_ctrl_c_says_how_to_come_back_otherwise(user: User) -> None:
     with started(user, "flow", *command) as running:
         assert running.stdout and "has been submitted" in running.stdout.readline()
         running.send_signal(signal.SIGINT)
-        _, said = running.communicate(timeout=60)
+        _, said = running.communicate(timeout=DEADLINE_S)
         application_id = newest(user)["id"]
         assert f"`flow cancel -yid {application_id} " in said
         job = re.search(r"flow cancel -yid \S+ ([0-9a-f]{32})", said)
@@ -274,7 +275,7 @@ def test_after_the_master_died_the_client_hears_of_the_end(user: User) -> None:
             if "com.anaconda.skein.ApplicationMaster" in one.cmdline() and one.name() == "java"
         ]
         master.kill()
-        _, said = running.communicate(timeout=120)
+        _, said = running.communicate(timeout=DEADLINE_S)
         assert running.returncode == 1
         assert f"{application_id} has ended (FAILED)" in said
         user.hadoop.clean([application_id], timeout=0)

@@ -20,6 +20,7 @@ from typing import Any
 import psutil
 import pytest
 import stranger
+from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 from stranger import as_stranger
 
@@ -85,7 +86,9 @@ class Session:
 
     def records(self) -> int:
         """How many have been read so far; it is RUNNING."""
-        with urllib.request.urlopen(f"{self.address['proxy']}jobs/{self.job_id}", timeout=20) as a:
+        with urllib.request.urlopen(
+            f"{self.address['proxy']}jobs/{self.job_id}", timeout=DEADLINE_S
+        ) as a:
             job = json.load(a)
         assert job["state"] == "RUNNING", job
         return int(sum(vertex["metrics"]["read-records"] for vertex in job["vertices"]))
@@ -296,7 +299,9 @@ def _rpc(address: Address) -> list[bytes]:
 
 def test_without_the_proof_rpc_tells_and_does_nothing(session: Session) -> None:
     def managers() -> int:
-        with urllib.request.urlopen(f"{session.address['proxy']}taskmanagers", timeout=20) as a:
+        with urllib.request.urlopen(
+            f"{session.address['proxy']}taskmanagers", timeout=DEADLINE_S
+        ) as a:
             return len(json.load(a)["taskmanagers"])
 
     before = managers()

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from browser import Browser, chromium
+from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 
 pytestmark = pytest.mark.timeout(400)
@@ -48,7 +49,7 @@ class Session:
         """An answer through the ResourceManager's proxy."""
         request = urllib.request.Request(self.page + path, method=method)
         try:
-            with urllib.request.urlopen(request, timeout=30) as answer:
+            with urllib.request.urlopen(request, timeout=DEADLINE_S) as answer:
                 return answer.status, json.loads(answer.read() or b"null")
         except urllib.error.HTTPError as error:
             with error:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
@@ -263,7 +264,7 @@ def test_an_attached_session_ends_with_its_command(hadoop: Hadoop) -> None:
         application_id = application_of(attached.stdout.readline())
         assert attached.stdout.readline().startswith("JobManager Web Interface: ")
         attached.send_signal(signal.SIGINT)
-        assert attached.wait(60) == 0
+        assert attached.wait(DEADLINE_S) == 0
         assert hadoop.wait_for_state(application_id)["finalStatus"] == "SUCCEEDED"
         # Nobody is led to it any more.
         ran = user.flow("list")
@@ -276,7 +277,7 @@ def test_an_attached_session_that_is_killed_says_so(hadoop: Hadoop) -> None:
         assert attached.stdout
         application_id = application_of(attached.stdout.readline())
         hadoop.kill(application_id)
-        _, said = attached.communicate(timeout=60)
+        _, said = attached.communicate(timeout=DEADLINE_S)
         assert attached.returncode == 1
         assert f"error: {application_id} has ended (KILLED)" in said
 
@@ -306,7 +307,7 @@ def test_who_loses_patience_leaves_nothing(hadoop: Hadoop) -> None:
                 break
         application_id = application_of(line)
         starting.send_signal(signal.SIGINT)
-        starting.communicate(timeout=60)
+        starting.communicate(timeout=DEADLINE_S)
         assert starting.returncode == 130
         assert hadoop.wait_for_state(application_id)["finalStatus"] == "KILLED"
         ids = [app["id"] for app in user.applications()]

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 from standalone import StandaloneCluster
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
@@ -38,7 +39,9 @@ def airflow() -> Path:
         subprocess.run([*pip, "apache-airflow==3.3.2"], check=True, timeout=600)
         ready.touch()
     plugin = HOME / "plugins" / "flowyarn-airflow"
-    subprocess.run([*pip, "--no-deps", "--force-reinstall", str(plugin)], check=True, timeout=100)
+    subprocess.run(
+        [*pip, "--no-deps", "--force-reinstall", str(plugin)], check=True, timeout=DEADLINE_S
+    )
     return python
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 from ports import free_port
 
 pytestmark = pytest.mark.integration
@@ -74,7 +75,7 @@ class Commands:
             env={**self.environ, MARK: run},
             capture_output=True,
             text=True,
-            timeout=60,
+            timeout=DEADLINE_S,
             check=False,
         )
         assert processes_of(run) == []
@@ -100,7 +101,7 @@ class Commands:
             env=environ,
             capture_output=True,
             text=True,
-            timeout=90,
+            timeout=DEADLINE_S,
             check=False,
         )
         return Ended(done.returncode, done.stdout, done.stderr)

@@ -11,6 +11,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from deadline import DEADLINE_S
 
 from tests.chaos import judge
 from tests.chaos.judge import JOBS, problems
@@ -88,7 +89,7 @@ def test_a_single_wrong_record_is_found(job: str, tmp_path: Path) -> None:
         [*command, str(program), "--out", str(out), *options],
         check=True,
         capture_output=True,
-        timeout=60,
+        timeout=DEADLINE_S,
     )
     assert problems(job, out, 3000) == []
     for folder in out.iterdir():

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 
 from flowyarn.cli.main import flow
@@ -55,9 +56,9 @@ def test_a_checkpoint_passes_a_slow_sink(
         [job] = json.loads(capsys.readouterr().out)
         return bool(job["tasks"]["running"] == job["tasks"]["total"])
 
-    await_condition(lambda: taken.exists() and all_run(), 60)
+    await_condition(lambda: taken.exists() and all_run())
     for _ in range(3):
         began = time.monotonic()
-        client.trigger_savepoint(str(tmp_path / "savepoints")).result(60)
+        client.trigger_savepoint(str(tmp_path / "savepoints")).result(DEADLINE_S)
         assert time.monotonic() - began < LIMIT_S + rest_s * rows_of_one
-    client.cancel().result(10)
+    client.cancel().result(DEADLINE_S)

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 from ports import free_port
 
 pytestmark = pytest.mark.integration
@@ -44,7 +45,7 @@ class Flow:
             env=self.environ,
             capture_output=True,
             text=True,
-            timeout=120,
+            timeout=DEADLINE_S,
             check=False,
         )
         assert done.returncode == code, done.stdout + done.stderr

@@ -16,10 +16,10 @@ from typing import Any
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.alone]
 
-START_S = 20.0
 
 PROGRAM = """
 import sys, time
@@ -70,7 +70,7 @@ class Cluster:
                 stderr=out,
             )
         self.processes.append(process)
-        wait_for(lambda: ready.exists() or process.poll() is not None, START_S)
+        wait_for(lambda: ready.exists() or process.poll() is not None, DEADLINE_S)
         return process
 
     def start_job_manager(self) -> subprocess.Popen[bytes]:
@@ -85,7 +85,7 @@ class Cluster:
     def start_task_manager(self, **options: str) -> subprocess.Popen[bytes]:
         before = len(self.get("/taskmanagers")["taskmanagers"])
         process = self.start("task_manager", **options)
-        wait_for(lambda: len(self.get("/taskmanagers")["taskmanagers"]) > before, START_S)
+        wait_for(lambda: len(self.get("/taskmanagers")["taskmanagers"]) > before, DEADLINE_S)
         return process
 
     def output(self, process: subprocess.Popen[bytes]) -> str:
@@ -93,14 +93,14 @@ class Cluster:
         return path.read_text()
 
     def get(self, path: str) -> Any:
-        with urllib.request.urlopen(self.rest + path, timeout=10) as answer:
+        with urllib.request.urlopen(self.rest + path, timeout=DEADLINE_S) as answer:
             return json.load(answer)
 
     def cancel(self, job_id: str) -> None:
         request = urllib.request.Request(
             f"{self.rest}/jobs/{job_id}?mode=cancel", method="PATCH", data=b""
         )
-        urllib.request.urlopen(request, timeout=10).close()
+        urllib.request.urlopen(request, timeout=DEADLINE_S).close()
 
     def run(
         self, work: str = "time.sleep(0.01)", parallelism: int = 2, wait: str = "RUNNING"
@@ -114,7 +114,7 @@ class Cluster:
             env=os.environ | {"FLOW_PID_DIR": str(self.folder)},
             capture_output=True,
             text=True,
-            timeout=60,
+            timeout=DEADLINE_S,
             check=False,
         )
         found = re.search("JobID ([0-9a-f]{32})", done.stdout)
@@ -126,7 +126,7 @@ class Cluster:
             tasks = [vertex["status"] for vertex in job["vertices"]]
             return job["state"] == "RUNNING" and set(tasks) == {wait}
 
-        wait_for(there, START_S)
+        wait_for(there, DEADLINE_S)
         return job_id
 
     def state(self, job_id: str) -> str:
@@ -144,7 +144,7 @@ class Cluster:
                 process.terminate()
         for process in self.processes:
             try:
-                process.wait(10)
+                process.wait(DEADLINE_S)
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()
@@ -176,16 +176,15 @@ def test_a_job_without_slots_waits_and_says_for_what(cluster: Cluster) -> None:
     cluster.start_task_manager()
     wait_for(
         lambda: {v["status"] for v in cluster.get(f"/jobs/{job_id}")["vertices"]} == {"RUNNING"},
-        20,
     )
     cluster.cancel(job_id)
-    wait_for(lambda: cluster.state(job_id) == "CANCELED", 5)
+    wait_for(lambda: cluster.state(job_id) == "CANCELED")
 
 
 def test_a_task_manager_that_does_not_know_the_secret_gets_nowhere(cluster: Cluster) -> None:
     options = {"security__internal__secret-file": str(cluster.folder / "other")}
     stranger = cluster.start("task_manager", **options)
-    assert stranger.wait(20) == 1
+    assert stranger.wait(DEADLINE_S) == 1
     assert "does not know this cluster's secret" in cluster.output(stranger)
     assert cluster.get("/taskmanagers")["taskmanagers"] == []
 
@@ -199,8 +198,8 @@ def test_a_restarted_job_manager_gets_its_task_managers_back(cluster: Cluster) -
     for path in cluster.folder.glob("flowyarn-*-standalone.json"):
         path.unlink()
     cluster.start_job_manager()
-    wait_for(lambda: len(cluster.get("/taskmanagers")["taskmanagers"]) == 1, 20)
-    wait_for(lambda: not cluster.slots(manager), 10)
+    wait_for(lambda: len(cluster.get("/taskmanagers")["taskmanagers"]) == 1)
+    wait_for(lambda: not cluster.slots(manager))
     assert cluster.get("/jobs")["jobs"] == []
     assert cluster.get("/overview")["slots-available"] == 2
 
@@ -214,7 +213,7 @@ def test_the_job_manager_is_light_and_ends_in_order(cluster: Cluster) -> None:
     assert not any("pyarrow" in mapped.path for mapped in process.memory_maps())
     slots = cluster.slots(manager)
     job_manager.terminate()
-    assert job_manager.wait(10) == 0
-    assert manager.wait(10) == 0, "its JobManager tells it to go"
+    assert job_manager.wait(DEADLINE_S) == 0
+    assert manager.wait(DEADLINE_S) == 0, "its JobManager tells it to go"
     assert not any(slot.is_running() for slot in slots)
     assert not list(cluster.folder.glob("flowyarn-*-standalone.json"))

@@ -20,6 +20,7 @@ from typing import Any
 import cloudpickle
 import pyarrow as pa
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common.typeinfo import Types
 from flowyarn.datastream.transformations import PartitionerKind, PartitionerSpec
@@ -165,7 +166,7 @@ class Reader:
         self._awake = threading.Event()
         one.on_available(self._awake.set)
 
-    def next(self, timeout_s: float = 20) -> tuple[int, Any]:
+    def next(self, timeout_s: float = DEADLINE_S) -> tuple[int, Any]:
         deadline = time.monotonic() + timeout_s
         while True:
             self._awake.clear()
@@ -303,7 +304,7 @@ def test_slots_exchange_by_key_in_both_directions(planes: Planes) -> None:
         producing.emit(RecordBatch.from_rows(rows[at : at + 700]))
         poll_all()
     producing.broadcast(EndOfInput())
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + DEADLINE_S
     while not poll_all():
         assert time.monotonic() < deadline
         time.sleep(0.001)
@@ -385,7 +386,7 @@ def test_a_producer_goes_on_when_its_consumer_is_killed(planes: Planes) -> None:
     partition = partitions(plane)
     awake = threading.Event()
     partition.on_available(awake.set)
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + DEADLINE_S
     sent = 0
     while partition.available() or sent < 20:
         partition.emit(RecordBatch.from_rows([bytes(100_000)]))
@@ -396,7 +397,7 @@ def test_a_producer_goes_on_when_its_consumer_is_killed(planes: Planes) -> None:
     awake.clear()
     os.kill(pid, signal.SIGKILL)
     while not partition.available():
-        assert awake.wait(1)
+        assert awake.wait(DEADLINE_S)
         awake.clear()
     partition.emit(RecordBatch.from_rows([1]))
     partition.close(discard=False)
@@ -510,7 +511,7 @@ def test_strangers_cannot_fill_the_log(planes: Planes, caplog: pytest.LogCapture
     words = b"\x1b[2J\nforged " * 150
     for _ in range(20):
         with socket.socket(socket.AF_UNIX) as stranger:
-            stranger.settimeout(10)
+            stranger.settimeout(DEADLINE_S)
             stranger.connect(address.unix_path)
             stranger.sendall(b"FLWN" + len(words).to_bytes(2, "little") + b"\0\0" + words)
             with contextlib.suppress(ConnectionResetError):
@@ -538,7 +539,7 @@ def test_a_garbled_frame_ends_the_connection_with_a_reason(planes: Planes) -> No
 
 
 def wait_for(look: Callable[[], Any]) -> Any:
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + DEADLINE_S
     while not look():
         assert time.monotonic() < deadline
         time.sleep(0.001)

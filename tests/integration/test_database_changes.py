@@ -191,10 +191,10 @@ def test_a_table_in_the_lake(postgresql: DatabaseServer, tmp_path: Path) -> None
         "INSERT INTO lake.shop.orders SELECT * FROM orders"
     ).get_job_client()
     assert client is not None
-    await_condition(lambda: len(in_lake()) == 2, 60)
+    await_condition(lambda: len(in_lake()) == 2)
     postgresql.query(f"UPDATE {table} SET price = 4 WHERE id = 2")
     postgresql.query(f"DELETE FROM {table} WHERE id = 1")
-    await_condition(lambda: in_lake() == [(2, None, Decimal(4))], 60)
+    await_condition(lambda: in_lake() == [(2, None, Decimal(4))])
     client.cancel().result()
 
 

@@ -17,6 +17,7 @@ from typing import Any
 import psutil
 import pytest
 from commands import TAKINGS, committed, flow, program_of, sales, write
+from deadline import DEADLINE_S
 from processes import await_condition
 from standalone import StandaloneCluster
 
@@ -102,7 +103,7 @@ def test_a_failed_job_leaves_its_program_with_its_checkpoint(tmp_path: Path) -> 
     with ended(subprocess.Popen(command, stderr=subprocess.DEVNULL, text=True)) as process:
         await_condition(lambda: committed(sink), 60, 0.05)
         write(source, "b", [{"id": 2, "account": "a7"}])
-        assert process.wait(60) == 1
+        assert process.wait(DEADLINE_S) == 1
     program.unlink()
     told = flow("debug", "--replay", "gone", said="p self.balance.value()\nq\n")
     assert re.search(r"since \S+/chk-\d+", told) and "(Pdb) 5\n" in told
@@ -147,7 +148,7 @@ class Editor:
     """
 
     def __init__(self, port: int) -> None:
-        self._socket = socket.create_connection(("127.0.0.1", port), timeout=60)
+        self._socket = socket.create_connection(("127.0.0.1", port), timeout=DEADLINE_S)
         self._file = self._socket.makefile("rb")
         self._number = 0
 
@@ -203,5 +204,5 @@ def test_an_editor_opens_at_the_failing_line(tmp_path: Path) -> None:
         told = editor.ask("evaluate", expression="total, count", frameId=frame["id"])
         assert told["result"] == "(0.0, 0)"
         editor.begin("continue", threadId=thread)
-        assert process.wait(60) == 0
+        assert process.wait(DEADLINE_S) == 0
         editor.close()

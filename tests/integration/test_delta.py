@@ -18,6 +18,7 @@ from typing import Any
 import psutil
 import pyarrow as pa
 import pytest
+from deadline import DEADLINE_S
 from deltalake import CommitProperties, DeltaTable, QueryBuilder, Transaction, write_deltalake
 from processes import await_condition
 from pyarrow import parquet
@@ -168,9 +169,9 @@ def test_a_growing_table_is_copied_once_though_processes_die(
             if forked:
                 os.kill(forked[0].pid, signal.SIGKILL)
     go.touch()
-    writing.get_job_execution_result().result(60)
+    writing.get_job_execution_result().result(DEADLINE_S)
     await_condition(lambda: copied() >= numbers, 60, 0.1)
-    copying.cancel().result(20)
+    copying.cancel().result(DEADLINE_S)
     for path in (first, second):
         assert sorted([row["id"] for row in read_by_others(path)]) == list(range(numbers))
 

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from kafka_server import KafkaServer
 from processes import await_condition
 from prometheus_text import Samples
@@ -130,7 +131,7 @@ def start(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[StreamExecution
 
     def start(env: StreamExecutionEnvironment) -> Job:
         client: Any = env.execute_async("job")
-        ends.append(lambda: client.cancel().result(20))
+        ends.append(lambda: client.cancel().result(DEADLINE_S))
         cluster = client._cluster
         listener = socket.create_server(("127.0.0.1", 0))
         server = RestServer(
@@ -166,12 +167,12 @@ def latest(readings: DataStream) -> DataStream:
 
 def finding_everywhere(job: Job) -> dict[str, Any]:
     """What is wrong with a job, once REST, the overview and the command line say it."""
-    await_condition(lambda: job()["diagnosis"], 60)
+    await_condition(lambda: job()["diagnosis"])
     [found] = job()["diagnosis"]
     # Figures in it change from one look to the next.
     begin = re.split(r"\d", found["sentence"])[0]
     await_condition(
-        lambda: all(begin in report and found["advice"] in report for report in job.reports()), 60
+        lambda: all(begin in report and found["advice"] in report for report in job.reports())
     )
     return dict(found)
 
@@ -182,14 +183,14 @@ def stay_healthy(*jobs: Job) -> None:
     def works(job: Job) -> bool:
         return any(vertex["metrics"]["write-records"] for vertex in job()["vertices"])
 
-    await_condition(lambda: all(map(works, jobs)), 60)
+    await_condition(lambda: all(map(works, jobs)))
     until_s = time.monotonic() + 3 * LONG_MS / 1000
 
     def have_run_long() -> bool:
         assert [job()["diagnosis"] for job in jobs] == [[] for _ in jobs]
         return time.monotonic() > until_s
 
-    await_condition(have_run_long, 60)
+    await_condition(have_run_long)
 
 
 def discard(stream: DataStream) -> None:
@@ -221,7 +222,7 @@ def test_a_key_that_has_nearly_all_records(start: Any) -> None:
     job = start(env)
     skew = re.compile("score .*: subtask ./3 is .* of the records: most have one key, or few$")
     # The first seconds may not show it yet.
-    await_condition(lambda: any(skew.match(one["sentence"]) for one in job()["diagnosis"]), 60)
+    await_condition(lambda: any(skew.match(one["sentence"]) for one in job()["diagnosis"]))
     assert finding_everywhere(job)["rule"] == "bottleneck"
 
 
@@ -320,7 +321,7 @@ def test_a_kafka_source_that_falls_behind(
         kafka.write(topic, ["/home"] * 500)  # two seconds of work, several times a second
         return bool(job()["diagnosis"])
 
-    await_condition(is_told_of, 60)
+    await_condition(is_told_of)
     found = finding_everywhere(job)
     assert found["rule"] == "falls-behind"
     assert re.match(r"Source: clicks.* falls behind for .* records wait", found["sentence"])

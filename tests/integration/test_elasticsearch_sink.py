@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from ports import free_port
 from processes import await_condition
 from services import SearchServer
@@ -78,7 +79,7 @@ def test_each_document_is_there_once_though_server_and_function_fail(
     elasticsearch.kill()
     elasticsearch.start()
     (tmp_path / "calm").touch()
-    job.get_job_execution_result().result(120)
+    job.get_job_execution_result().result(DEADLINE_S)
     assert (tmp_path / "failed").exists()
     written = elasticsearch.documents(index)
     assert written == {str(n): {"n": n, "square": n * n} for n in range(COUNT)}
@@ -179,7 +180,7 @@ def test_a_full_server_is_waited_for(elasticsearch: SearchServer) -> None:
     opened = max(one["http"]["total_opened"] for one in stats)
     await_condition(has_refused)
     set_full(None)
-    job.get_job_execution_result().result(60)
+    job.get_job_execution_result().result(DEADLINE_S)
     assert sorted(one["n"] for one in elasticsearch.documents(index).values()) == list(range(10))
 
 

@@ -16,6 +16,7 @@ from typing import Any
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 
 from flowyarn.common import Row, Types
@@ -52,11 +53,11 @@ def test_a_job_whose_command_is_killed_goes_on_with_the_one_that_is_printed(tmp_
         command += ["-D", f"execution.checkpointing.{key}={value}"]
     command.append("job.py")
     with subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as run:
-        await_condition(lambda: list(tmp_path.glob("checkpoints/*/chk-*/_metadata")), 30)
+        await_condition(lambda: list(tmp_path.glob("checkpoints/*/chk-*/_metadata")))
         run.kill()
-        said = run.communicate(timeout=30)[1]  # its program tells, and then ends too
+        said = run.communicate(timeout=DEADLINE_S)[1]  # its program tells, and then ends too
     [line] = re.findall(r"^    flow (run -s .*)$", said, re.MULTILINE)
-    subprocess.run([*flow, *shlex.split(line)], cwd=tmp_path, check=True, timeout=60)
+    subprocess.run([*flow, *shlex.split(line)], cwd=tmp_path, check=True, timeout=DEADLINE_S)
     shown = [int(n) for file in (tmp_path / "out").iterdir() for n in file.read_text().split()]
     assert sorted(shown) == [*range(1, NUMBERS + 1)]
 
@@ -94,17 +95,17 @@ def test_a_machine_that_wakes_up_replaces_no_newer_rows(
         def rows() -> list[tuple[int, int]]:
             return database.execute("SELECT k, n FROM totals ORDER BY k").fetchall()
 
-        await_condition(lambda: len(rows()) == KEYS, 30)
+        await_condition(lambda: len(rows()) == KEYS)
         manager = psutil.Process(cluster.task_manager.pid)
         zygote, *slots = cluster.family()
         asleep = [manager, zygote, *slots]
         for process in asleep:
             process.suspend()
         cluster.start_task_manager()
-        result.result(60)
+        result.result(DEADLINE_S)
         expected = [(key, NUMBERS // KEYS) for key in range(KEYS)]
         assert rows() == expected
         for process in asleep[::-1]:
             process.send_signal(signal.SIGCONT)
-        assert not psutil.wait_procs(slots, 10)[1], "they are not needed any more"
+        assert not psutil.wait_procs(slots, DEADLINE_S)[1], "they are not needed any more"
         assert rows() == expected

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 from database_server import DatabaseServer
+from deadline import DEADLINE_S
 from kafka_server import KafkaServer
 from processes import await_condition
 from pyarrow import parquet
@@ -41,7 +42,7 @@ def example(name: str, *arguments: str) -> list[str]:
         [sys.executable, str(EXAMPLES / name), *arguments],
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=DEADLINE_S,
         cwd="/",
         env={**os.environ, "PYTHONWARNINGS": "error"},
     )
@@ -58,9 +59,9 @@ def tagged(lines: list[str], tag: str) -> list[str]:
 
 def forget(kafka: KafkaServer, topic: str) -> None:
     """Take away what an earlier try has written to a topic of an example."""
-    if topic in kafka.admin.list_topics(timeout=20).topics:
-        kafka.admin.delete_topics([topic])[topic].result(20)
-        await_condition(lambda: topic not in kafka.admin.list_topics(timeout=20).topics)
+    if topic in kafka.admin.list_topics(timeout=DEADLINE_S).topics:
+        kafka.admin.delete_topics([topic])[topic].result(DEADLINE_S)
+        await_condition(lambda: topic not in kafka.admin.list_topics(timeout=DEADLINE_S).topics)
 
 
 def covers(name: str):
@@ -92,7 +93,7 @@ def test_batch_word_count(tmp_path: Path) -> None:
 @covers("stream_word_count.py")
 def test_stream_word_count_reads_a_socket() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
-        server.settimeout(30)
+        server.settimeout(DEADLINE_S)
 
         def serve() -> None:
             connection, _ = server.accept()
@@ -509,7 +510,7 @@ def test_sql_of_a_file() -> None:
         [*command, "-f", str(EXAMPLES / "sql" / "paid_orders.sql")],
         capture_output=True,
         text=True,
-        timeout=120,
+        timeout=DEADLINE_S,
         cwd=HOME,
     )
     assert done.returncode == 0, done.stderr

@@ -20,6 +20,7 @@ from typing import Any
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 from ports import free_port
 
 pytestmark = [pytest.mark.integration, pytest.mark.alone]
@@ -44,7 +45,7 @@ env.execute("sleeper")
 """
 
 
-def wait_for(condition: Callable[[], Any], timeout_s: float = 20) -> Any:
+def wait_for(condition: Callable[[], Any], timeout_s: float = DEADLINE_S) -> Any:
     deadline = time.monotonic() + timeout_s
     while not (found := condition()):
         assert time.monotonic() < deadline, "the condition did not come true"
@@ -107,7 +108,7 @@ class Place:
             env=self.environ,
             capture_output=True,
             text=True,
-            timeout=90,
+            timeout=DEADLINE_S,
             check=False,
         )
         assert done.returncode == 0, done
@@ -129,14 +130,14 @@ class Place:
         return found
 
     def check_nothing_is_left(self) -> None:
-        deadline = time.monotonic() + 5
+        deadline = time.monotonic() + DEADLINE_S
         while (left := self.left()) and time.monotonic() < deadline:
             time.sleep(0.01)
         for one in left:
             if isinstance(one, psutil.Process):  # or later tests would find it
                 with contextlib.suppress(psutil.Error):
                     one.kill()
-                    one.wait(5)
+                    one.wait(DEADLINE_S)
         assert left == []
         self.temporary.rmdir()
 
@@ -150,7 +151,7 @@ class Cluster(Place):
     """A standalone cluster with two slots, started by the scripts."""
 
     def get(self, path: str) -> Any:
-        with urllib.request.urlopen(self.rest + path, timeout=10) as answer:
+        with urllib.request.urlopen(self.rest + path, timeout=DEADLINE_S) as answer:
             return json.load(answer)
 
     def start_task_manager(self) -> None:
@@ -168,7 +169,7 @@ class Cluster(Place):
 
     def failed_after_ms(self, job_id: str, since_ms: float) -> float:
         """When the cluster knew of a failure, after something that was done to it."""
-        wait_for(lambda: self.get(f"/jobs/{job_id}")["state"] == "FAILED", 10)
+        wait_for(lambda: self.get(f"/jobs/{job_id}")["state"] == "FAILED")
         return float(self.get(f"/jobs/{job_id}/exceptions")["timestamp"]) - since_ms
 
 
@@ -198,11 +199,11 @@ def cluster(module_cluster: Cluster) -> Iterator[Cluster]:
     yield module_cluster
     wait_for(lambda: module_cluster.get("/overview")["slots-available"] == 2)
     assert module_cluster.results() == []
-    wait_for(lambda: not module_cluster.slots(), 5)
+    wait_for(lambda: not module_cluster.slots())
 
 
 def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
-    out, err = process.communicate(timeout=30)
+    out, err = process.communicate(timeout=DEADLINE_S)
     assert "flowyarn_engine" not in err, err
     return process.returncode, out, err
 
@@ -227,7 +228,7 @@ def test_ctrl_c_ends_a_program_that_was_started_by_itself(place: Place, parallel
     text = f"env.set_parallelism({parallelism})\n{SLEEPS}"
     process = place.start(text, sys.executable)
     os.killpg(process.pid, signal.SIGINT)
-    _, err = process.communicate(timeout=20)
+    _, err = process.communicate(timeout=DEADLINE_S)
     assert process.returncode in (130, -signal.SIGINT)
     assert err.rstrip().endswith("KeyboardInterrupt")
     assert place.results() == []
@@ -239,8 +240,8 @@ def test_a_job_with_sae_does_not_outlive_a_client_that_is_killed(cluster: Cluste
     wait_for(lambda: cluster.get(f"/jobs/{job_id}")["duration"] > 3_000)  # it lives by its client
     assert cluster.get(f"/jobs/{job_id}")["state"] == "RUNNING"
     os.killpg(process.pid, signal.SIGKILL)
-    process.communicate(timeout=20)
-    wait_for(lambda: cluster.get(f"/jobs/{job_id}")["state"] == "SUSPENDED", 10)
+    process.communicate(timeout=DEADLINE_S)
+    wait_for(lambda: cluster.get(f"/jobs/{job_id}")["state"] == "SUSPENDED")
 
 
 # -------------------------------------------------------------------------- cancellation
@@ -249,8 +250,10 @@ def test_a_job_with_sae_does_not_outlive_a_client_that_is_killed(cluster: Cluste
 def cancel_s(cluster: Cluster, job_id: str) -> float:
     """How long it takes from the order to the job's end, by the cluster's own clock."""
     url = f"{cluster.rest}/jobs/{job_id}?mode=cancel"
-    urllib.request.urlopen(urllib.request.Request(url, method="PATCH", data=b""), timeout=10)
-    wait_for(lambda: cluster.get(f"/jobs/{job_id}")["state"] == "CANCELED", 10)
+    urllib.request.urlopen(
+        urllib.request.Request(url, method="PATCH", data=b""), timeout=DEADLINE_S
+    )
+    wait_for(lambda: cluster.get(f"/jobs/{job_id}")["state"] == "CANCELED")
     times = cluster.get(f"/jobs/{job_id}")["timestamps"]
     return float(times["CANCELED"] - times["CANCELLING"]) / 1000
 
@@ -351,7 +354,7 @@ def test_a_killed_task_manager_fails_the_job_within_a_second(cluster: Cluster) -
     code, _, err = ended(process)
     assert code == 1
     assert f"TaskManager {view['id']}" in err and "Traceback" not in err
-    assert psutil.wait_procs(slots, 5)[1] == []
+    assert psutil.wait_procs(slots, DEADLINE_S)[1] == []
     cluster.start_task_manager()
 
 
@@ -381,7 +384,7 @@ def test_a_killed_job_manager_is_told_and_nothing_leaks(place: Place) -> None:
         assert code == 1
         assert f"the JobManager was lost while job {job_id} was waited for" in err
         assert "Hint: " in err and "Traceback" not in err
-        wait_for(lambda: not cluster.slots(), 5)
+        wait_for(lambda: not cluster.slots())
         assert cluster.results() == []
     finally:
         cluster.script("taskmanager", "stop-all")
@@ -430,7 +433,7 @@ def test_programs_end_however_their_threads_meet(place: Place, text: str) -> Non
         env=place.environ,
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=DEADLINE_S,
         check=False,
     )
     assert (done.returncode, done.stderr) == (0, "")

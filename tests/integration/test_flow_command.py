@@ -14,6 +14,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 from ports import free_port
 
 pytestmark = pytest.mark.integration
@@ -71,7 +72,7 @@ class Flow:
 
     def __call__(self, *arguments: str) -> tuple[int, str, str]:
         process = self.start(*arguments)
-        out, err = process.communicate(timeout=60)
+        out, err = process.communicate(timeout=DEADLINE_S)
         return process.returncode, out, err
 
     def run(self, *arguments: str) -> tuple[int, str, str]:
@@ -79,7 +80,7 @@ class Flow:
 
 
 def wait_for(path: Path, process: subprocess.Popen[bytes]) -> None:
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + DEADLINE_S
     while not path.exists():
         assert process.poll() is None, "it did not start"
         assert time.monotonic() < deadline, "it did not come up"
@@ -144,7 +145,7 @@ def standalone(folder):
         for process in reversed(processes):
             process.terminate()
         for process in processes:
-            process.wait(20)
+            process.wait(DEADLINE_S)
 
 
 @pytest.fixture(scope="module", params=["embedded", "standalone"])
@@ -225,7 +226,7 @@ def test_a_program_may_come_through_a_pipe(flow, program):
         ["bash", "-c", command],
         cwd=flow.folder,
         env=flow.environment,
-        timeout=60,
+        timeout=DEADLINE_S,
         capture_output=True,
         text=True,
     )
@@ -239,7 +240,7 @@ def interrupted(process: subprocess.Popen[str]) -> tuple[str, str]:
     first = process.stdout.readline()
     time.sleep(0.3)  # the job may be anywhere in its start: all of it must hold
     os.killpg(process.pid, signal.SIGINT)
-    out, err = process.communicate(timeout=20)
+    out, err = process.communicate(timeout=DEADLINE_S)
     assert process.returncode == 130
     return first + out, err
 
@@ -251,7 +252,7 @@ def states(flow: Flow) -> dict[str, str]:
 
 
 def wait_for_state(flow: Flow, job_id: str, state: str) -> None:
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + DEADLINE_S
     while states(flow)[job_id] != state:
         assert time.monotonic() < deadline
         time.sleep(0.05)
@@ -261,7 +262,9 @@ def wait_for_state(flow: Flow, job_id: str, state: str) -> None:
 def test_closed_streams_are_no_error(flow, command):
     (flow.folder / "job.py").write_text(COUNT)
     closed = f"{shlex.join(command)} job.py >&- 2>&- <&-"
-    done = subprocess.run(closed, shell=True, cwd=flow.folder, env=flow.environment, timeout=60)
+    done = subprocess.run(
+        closed, shell=True, cwd=flow.folder, env=flow.environment, timeout=DEADLINE_S
+    )
     assert done.returncode == 0
 
 
@@ -284,7 +287,7 @@ def test_a_command_that_is_killed_leaves_no_program_behind(folder):
     assert process.stdout is not None
     submitted(process.stdout.readline())
     process.kill()
-    process.communicate(timeout=20)  # its output ends with the last process that had it
+    process.communicate(timeout=DEADLINE_S)  # its output ends with the last process that had it
 
 
 def test_ctrl_c_leaves_a_job_on_a_cluster_which_cancel_ends(standalone):
@@ -325,7 +328,7 @@ def test_a_job_that_waits_for_slots_says_so(standalone):
     assert process.stderr is not None
     assert process.stderr.readline().startswith("waiting: asked for 5 slots")
     os.killpg(process.pid, signal.SIGINT)
-    process.communicate(timeout=20)
+    process.communicate(timeout=DEADLINE_S)
 
 
 def rest_port(flow: Flow) -> str:

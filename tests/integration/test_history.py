@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 from browser import chromium
+from deadline import DEADLINE_S
 from ports import free_port
 from processes import await_condition
 
@@ -47,8 +48,8 @@ def archived(start_cluster: Callable[..., Any], tmp_path: Path) -> tuple[Path, s
     env = cluster.environment(1)
     env.from_collection([7]).map(fail).print()
     failed = env.execute_async("prices")
-    assert failed.get_job_execution_result().exception(20) is not None
-    await_condition(lambda: len(list(folder.glob("?" * 32))) == 2, 20)
+    assert failed.get_job_execution_result().exception(DEADLINE_S) is not None
+    await_condition(lambda: len(list(folder.glob("?" * 32))) == 2)
     return folder, str(done), str(failed.get_job_id())
 
 
@@ -61,11 +62,11 @@ def history_server(archived: tuple[Path, str, str], tmp_path: Path) -> Iterator[
     command += ["-D", f"historyserver.web.port={port}"]
     server = subprocess.Popen(command, env={**os.environ, "FLOW_READY_FILE": str(ready)})
     try:
-        await_condition(ready.exists, 30)
+        await_condition(ready.exists)
         yield port
     finally:
         server.terminate()
-        assert server.wait(20) == 0
+        assert server.wait(DEADLINE_S) == 0
 
 
 def test_a_history_server_shows_them_with_the_same_page(

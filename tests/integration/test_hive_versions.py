@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from hive import MetastoreServer, running_metastore
 from iceberg import SCHEMA, commit_at_once, ids
 from ports import free_port
@@ -223,7 +224,7 @@ def test_only_locks_of_the_dead_are_taken_away(
 def test_dead_servers_are_passed_over(server: MetastoreServer) -> None:
     """The first has no port open. The second hangs up, as a proxy before a dead server does."""
     with socket.create_server(("127.0.0.1", 0)) as proxy, ThreadPoolExecutor() as threads:
-        proxy.settimeout(20)
+        proxy.settimeout(DEADLINE_S)
         ports = free_port(), proxy.getsockname()[1], server.port
         uris = [f"thrift://127.0.0.1:{port}" for port in ports]
         threads.submit(lambda: [proxy.accept()[0].close() for _ in range(2)])

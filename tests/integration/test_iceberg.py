@@ -14,6 +14,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from iceberg import TYPE, data_file, ids, new_catalog, new_table
 from pyiceberg.exceptions import CommitFailedException
 from pyiceberg.transforms import BucketTransform, DayTransform, IdentityTransform, TruncateTransform
@@ -252,7 +253,7 @@ threads = [threading.Thread(target=load) for _ in range(4)]
 [one.join() for one in threads]
 assert not errors, errors
 """
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=120)
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=DEADLINE_S)
 
 
 @pytest.mark.parametrize(

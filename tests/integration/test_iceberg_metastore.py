@@ -12,6 +12,7 @@ from typing import Any
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 from hive import MetastoreServer
 from iceberg import SCHEMA, TYPE, data_file, ids
 from processes import await_condition
@@ -125,9 +126,9 @@ def test_a_growing_table_is_copied_once_though_processes_die(
             if forked:
                 os.kill(forked[0].pid, signal.SIGKILL)
     go.touch()
-    writing.get_job_execution_result().result(60)
+    writing.get_job_execution_result().result(DEADLINE_S)
     await_condition(lambda: row_count(tables[1]) >= count, 60, 0.1)
-    copying.cancel().result(20)
+    copying.cancel().result(DEADLINE_S)
     assert [ids(one) for one in tables] == [list(range(count))] * 2
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 
 from flowyarn.cli.main import flow
@@ -106,7 +107,7 @@ class Job:
             number, needed, _ = found
             return any(not file.startswith(f"{number}.") for file in needed)
 
-        await_condition(is_there, 30)
+        await_condition(is_there)
 
     def check(self) -> None:
         """It has written what a run without interruption does."""
@@ -135,17 +136,17 @@ def test_a_slot_and_a_task_manager_are_lost_and_the_parallelism_changes(
     job.await_incremental(client)
     busy = next(one for one in cluster.task_managers() if slots_of(one))
     slots_of(busy)[0].send_signal(signal.SIGKILL)
-    await_condition(lambda: restarted(1), 30)
+    await_condition(lambda: restarted(1))
     job.await_incremental(client)
     busy = next(one for one in cluster.task_managers() if slots_of(one))
     busy.kill()
-    await_condition(lambda: restarted(2), 30)
+    await_condition(lambda: restarted(2))
     job.await_incremental(client)
     address = f"localhost:{cluster.rest_port}"
     assert flow(["rescale", "-m", address, str(client.get_job_id()), "-p", "3"]) == 0
     job.await_incremental(client)
     job.go.touch()
-    client.get_job_execution_result().result(60)
+    client.get_job_execution_result().result(DEADLINE_S)
     job.check()
     await_condition(lambda: not list(job.checkpoints.iterdir()))
 
@@ -157,7 +158,7 @@ def test_what_a_cancelled_job_leaves_is_what_its_last_checkpoint_needs(
     retention = "execution.checkpointing.externalized-checkpoint-retention"
     client = job.start(cluster.environment(2), **{retention: "RETAIN_ON_CANCELLATION"})
     job.await_incremental(client)
-    client.cancel().result(10)
+    client.cancel().result(DEADLINE_S)
     folder = job.checkpoints / str(client.get_job_id())
     await_condition(lambda: not list(folder.glob("leader-*")))
     left = job.newest(client)
@@ -168,9 +169,9 @@ def test_what_a_cancelled_job_leaves_is_what_its_last_checkpoint_needs(
     job.await_incremental(again)
     taken = job.newest(again)
     assert taken is not None and not taken[1] & left[1], "the new job refers to nothing of the old"
-    savepoint = again.stop_with_savepoint(False, str(tmp_path / "savepoints")).result(30)
+    savepoint = again.stop_with_savepoint(False, str(tmp_path / "savepoints")).result(DEADLINE_S)
     assert job.newest(client) == left
     job.go.touch()
     last = job.start(cluster.environment(1), **{"execution.state-recovery.path": savepoint})
-    last.get_job_execution_result().result(60)
+    last.get_job_execution_result().result(DEADLINE_S)
     job.check()

@@ -11,6 +11,7 @@ import time
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 
 pytestmark = pytest.mark.integration
 
@@ -71,19 +72,19 @@ def test_a_terminal_shows_how_it_goes(checkout: Path) -> None:
     read_until(terminal, "Collecting something")
     (checkout / "finish").touch()
     read_until(terminal, "flowyarn: ready")
-    assert script.wait(10) == 0
+    assert script.wait(DEADLINE_S) == 0
     os.close(terminal)
-    assert subprocess.run(["scripts/install"], cwd=checkout, timeout=10).returncode == 0
+    assert subprocess.run(["scripts/install"], cwd=checkout, timeout=DEADLINE_S).returncode == 0
 
 
 def test_ctrl_c_leaves_nothing_behind(checkout: Path) -> None:
     script, terminal = install(checkout)
     read_until(terminal, "Collecting something")
     os.killpg(script.pid, signal.SIGINT)
-    assert script.wait(10) == 130
+    assert script.wait(DEADLINE_S) == 130
     os.close(terminal)
     pip = Path("/proc", (checkout / "pip.pid").read_text().strip())
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + DEADLINE_S
     while pip.exists():
         assert time.monotonic() < deadline, "pip goes on"
         time.sleep(0.02)

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from database_job import PAIR, inserting, numbers, pace, updating, written
 from database_server import DatabaseServer
+from deadline import DEADLINE_S
 from processes import await_condition
 
 from flowyarn.common import RestartStrategies, Types
@@ -220,6 +221,6 @@ def test_each_record_is_there_once_though_server_and_slots_are_killed(
             slots = [one for one in cluster.family() if one.ppid() != cluster.task_manager.pid]
             slots[0].send_signal(signal.SIGKILL)
     calm.touch()
-    client.get_job_execution_result().result(90)
+    client.get_job_execution_result().result(DEADLINE_S)
     assert written(database, table) == list(range(8_000))
     assert database.prepared() == []

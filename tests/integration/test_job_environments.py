@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 
 pytestmark = pytest.mark.integration
 
@@ -75,7 +76,7 @@ class Flow:
 
     def run(self, body: str, *arguments: str, imports: str = "") -> tuple[int, str, str]:
         process = self.start(body, *arguments, imports=imports)
-        out, err = process.communicate(timeout=60)
+        out, err = process.communicate(timeout=DEADLINE_S)
         return process.returncode, out, err
 
 
@@ -105,7 +106,7 @@ def test_conflicting_requirements_run_side_by_side(flow: Flow) -> None:
         imports = "import clash; MAIN = clash.VERSION"
         jobs.append(flow.start(body, "-pyreq", named, imports=imports))
     for version, job in zip(("1.0", "2.0"), jobs, strict=True):
-        out, err = job.communicate(timeout=60)
+        out, err = job.communicate(timeout=DEADLINE_S)
         assert found((job.returncode, out, err)) == str((version, version))
 
 
@@ -165,7 +166,7 @@ def test_no_environment_is_left(flow: Flow) -> None:
     body = "return os.path.realpath('data')"
     folder = Path(found(flow.run(body, "-pyarch", "a.zip#data")))
     assert folder.parts[-1] == "data"
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + DEADLINE_S
     while folder.exists():
         assert time.monotonic() < deadline
         time.sleep(0.02)

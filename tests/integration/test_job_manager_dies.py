@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from ports import free_port
 from processes import await_condition
 from services import Service, service_folder
@@ -34,7 +35,7 @@ NUMBERS = 3_000
 def kill(cluster: StandaloneCluster, number: int = signal.SIGKILL) -> None:
     """As the system does when memory is short; SIGTERM is how it is stopped."""
     cluster.job_manager.send_signal(number)
-    cluster.job_manager.wait(10)
+    cluster.job_manager.wait(DEADLINE_S)
 
 
 def slowly(value: int) -> int:
@@ -69,7 +70,7 @@ def test_a_job_goes_on_after_its_job_manager_was_killed_or_stopped(
         seen = completed(client)
         kill(cluster, number)
         cluster.start_job_manager()
-    result.result(60)
+    result.result(DEADLINE_S)
     files = (tmp_path / "out").iterdir()
     assert sorted(int(n) for file in files for n in file.read_text().split()) == [*range(NUMBERS)]
     progress = client.progress()
@@ -80,7 +81,7 @@ def test_a_job_goes_on_after_its_job_manager_was_killed_or_stopped(
 
     kill(cluster)
     cluster.start_job_manager()
-    assert client.get_job_status().result(10) is JobStatus.FINISHED
+    assert client.get_job_status().result(DEADLINE_S) is JobStatus.FINISHED
 
 
 class HaltingSink(FileSink):
@@ -129,14 +130,14 @@ def test_a_job_in_batch_mode_shows_its_results_once(
     await_condition(partial(runs_after, 0))
     cluster.task_manager.kill()
     cluster.start_task_manager()
-    await_condition(partial(runs_after, 1), 30)
+    await_condition(partial(runs_after, 1))
     kill(cluster)
     cluster.start_job_manager()
-    await_condition(lambda: list(out.rglob("part-*")), 30)
+    await_condition(lambda: list(out.rglob("part-*")))
     kill(cluster)
     cluster.start_job_manager()
     sink.go.touch()
-    result.result(60)
+    result.result(DEADLINE_S)
     files = [path for path in out.rglob("*") if path.is_file()]
     expected = [sum(range(key, NUMBERS, 10)) for key in range(10)]
     assert sorted(int(n) for file in files for n in file.read_text().split()) == expected
@@ -169,7 +170,7 @@ def test_flow_run_stays_attached_and_says_what_happened(
         await_condition(lambda: list(jobs.glob("*/chk-*/_metadata")))
         kill(cluster)
         cluster.start_job_manager()
-        said = run.communicate(timeout=60)[1]
+        said = run.communicate(timeout=DEADLINE_S)[1]
     assert run.returncode == 0, said
     assert (tmp_path / "out").read_text().split() == [str(n + 1) for n in range(NUMBERS)]
     [line] = [one for one in said.splitlines() if one.startswith("restarted")]
@@ -209,7 +210,7 @@ def test_what_is_wrong_with_the_folder_is_said(
         cluster.start_job_manager()
     graph.write_bytes(whole)
     cluster.start_job_manager()
-    assert client.get_job_status().result(10) is JobStatus.RUNNING
+    assert client.get_job_status().result(DEADLINE_S) is JobStatus.RUNNING
 
 
 @pytest.fixture(scope="module")
@@ -240,7 +241,7 @@ def test_two_clusters_do_not_take_turns_with_the_jobs(
     env = first.environment()
     with pytest.raises(ClusterError):
         counted(env, tmp_path / "out")  # it asks whether it leads before it keeps a job
-    assert first.job_manager.wait(30) != 0
+    assert first.job_manager.wait(DEADLINE_S) != 0
     assert "each need a high-availability.cluster-id" in first.output("job_manager")
     assert second.job_manager.poll() is None
 
@@ -284,7 +285,7 @@ def test_one_that_stands_by_takes_over(
     second.send_signal(signal.SIGSTOP)
     await_condition(partial(runs_after, 2))
     second.send_signal(signal.SIGCONT)
-    result.result(60)
+    result.result(DEADLINE_S)
     assert (tmp_path / "out").read_text().split() == [str(n) for n in range(NUMBERS)]
     await_condition(lambda: cluster.output("job_manager").count("this one stands by") == 3)
     assert second.poll() is None

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from kafka_faults import FAULTS, Trial, read, sink
 from kafka_server import KafkaServer
 from processes import await_condition
@@ -160,7 +161,7 @@ def test_which_acls_are_needed(kafka: KafkaServer) -> None:
         pattern = ResourcePatternType.PREFIXED
         allowed = AclPermissionType.ALLOW
         acl = AclBinding(kind, name, pattern, f"User:{user}", "*", operation, allowed)
-        kafka.admin.create_acls([acl])[acl].result(20)
+        kafka.admin.create_acls([acl])[acl].result(DEADLINE_S)
 
     def write() -> None:
         env = StreamExecutionEnvironment.get_execution_environment()
@@ -261,7 +262,7 @@ class LateCommitter(KafkaCommitter):
             state = self._client.describe(committables[0].id)
             return state is not None and state.state == "CompleteAbort"
 
-        await_condition(aborted, 60)
+        await_condition(aborted)
         return super().commit(committables)
 
 

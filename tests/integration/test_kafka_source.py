@@ -13,6 +13,7 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
+from deadline import DEADLINE_S
 from kafka_server import KafkaServer
 from processes import await_condition
 
@@ -160,7 +161,7 @@ def test_new_partitions_and_topics_are_found(kafka: KafkaServer) -> None:
     stream = env.from_source(source, WatermarkStrategy.no_watermarks(), "kafka")
     with stream.execute_and_collect() as results:
         assert next(results) == "a"
-        kafka.admin.create_partitions([NewPartitions(topic, 2)])[topic].result(20)
+        kafka.admin.create_partitions([NewPartitions(topic, 2)])[topic].result(DEADLINE_S)
         kafka.write(topic, ["b"], partition=1)
         assert next(results) == "b"
 
@@ -232,7 +233,7 @@ def test_a_deleted_offset_is_no_silent_jump(kafka: KafkaServer) -> None:
     topic = kafka.new_topic()
     kafka.write(topic, map(str, range(20)))
     [done] = kafka.admin.delete_records([TopicPartition(topic, 0, 12)]).values()
-    done.result(20)
+    done.result(DEADLINE_S)
     begin = Offsets.offsets({KafkaTopicPartition(topic, 0): 5})
     with pytest.raises(JobFailedError, match="offset 5 of .* is not there any more: 7 records are"):
         records_of(source_of(kafka, topic).set_starting_offsets(begin).build())
@@ -297,7 +298,7 @@ def test_how_far_a_job_is_can_be_seen(
         path = f"{job}/vertices/{vertex['id']}/metrics?get={','.join(names)}"
         return {one["id"].partition("kafka.")[2]: one["value"] for one in client._rest.get(path)}
 
-    await_condition(lambda: shown() == wanted, 30)
+    await_condition(lambda: shown() == wanted)
     client.cancel().result()
 
 
@@ -359,7 +360,7 @@ def test_what_the_user_may_not_do_is_said(kafka: KafkaServer) -> None:
         pattern, who = ResourcePatternType.LITERAL, "User:other"
         allow = AclPermissionType.ALLOW
         acl = AclBinding(kind, name, pattern, who, "*", AclOperation.ALL, allow)
-        kafka.admin.create_acls([acl])[acl].result(20)
+        kafka.admin.create_acls([acl])[acl].result(DEADLINE_S)
 
     topic, group = kafka.new_topic(), f"group-{uuid4()}"
     kafka.write(topic, ["a"])
@@ -402,7 +403,7 @@ def test_paused_partitions_lose_nothing(kafka: KafkaServer) -> None:
                 paused, pauses = wanted, pauses + wanted
                 reader.pause_or_resume_splits(*([[first], []] if paused else [[], [first]]))
         elif polled is InputStatus.NOTHING_AVAILABLE:
-            assert woken.wait(20)
+            assert woken.wait(DEADLINE_S)
             woken.clear()
     reader.close()
     assert pauses

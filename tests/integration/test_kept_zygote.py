@@ -16,6 +16,7 @@ from typing import Any
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 from processes import zygotes
 
 from flowyarn.datastream import StreamExecutionEnvironment
@@ -40,7 +41,7 @@ def has_ended(pid: int) -> bool:
 
 
 def ends(pid: int) -> bool:
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + DEADLINE_S
     while not has_ended(pid) and time.monotonic() < deadline:
         time.sleep(0.002)
     return has_ended(pid)
@@ -138,12 +139,12 @@ def test_it_ends_with_the_program(how: str) -> None:
         assert program.stdout is not None
         kept, *of_child = map(int, program.stdout.readline().split())
         if how == "ends":
-            assert program.wait(20) == 0
+            assert program.wait(DEADLINE_S) == 0
             assert has_ended(kept)
             return
         assert not has_ended(kept)
         program.kill()
-        program.wait(20)
+        program.wait(DEADLINE_S)
         assert ends(kept)
         if of_child:  # it lives on, with a zygote of its own
             child, other = of_child

@@ -12,6 +12,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 from hadoop import wait_until
 from kdc import REALM, HadoopError, Kdc
 
@@ -92,7 +93,7 @@ def test_no_ticket_and_one_that_has_expired_are_told_apart(kdc: Kdc) -> None:
         except AuthenticationError as error:
             return error.message
 
-    assert wait_until(expired, "the ticket ends", 10) == "your Kerberos ticket has expired"
+    assert wait_until(expired, "the ticket ends") == "your Kerberos ticket has expired"
 
 
 def test_the_user_of_a_cluster_is_the_principal(kdc: Kdc, tmp_path: Path) -> None:
@@ -145,12 +146,12 @@ def test_web_servers_that_ask_are_told(kdc: Kdc) -> None:
         url = f"http://127.0.0.1:{server.server_port}/"
         request = urllib.request.Request(url, data=b"body", method="PUT")
         with pytest.raises(gssapi.GssError):
-            kerberos.cluster_opener().open(request, timeout=10)
+            kerberos.cluster_opener().open(request, timeout=DEADLINE_S)
         assert kdc.log_in("alice", os.environ["KRB5CCNAME"]) == 0
-        with kerberos.cluster_opener().open(request, timeout=10) as answer:
+        with kerberos.cluster_opener().open(request, timeout=DEADLINE_S) as answer:
             assert answer.read() == b"body"
         keytab = gssapi.Keytab(str(kdc.realm.keytab("bob")), "", f"{os.environ['KRB5CCNAME'][5:]}2")
-        with kerberos.cluster_opener(keytab).open(request, timeout=10) as answer:
+        with kerberos.cluster_opener(keytab).open(request, timeout=DEADLINE_S) as answer:
             assert answer.read() == b"body"
     finally:
         server.shutdown()

@@ -13,6 +13,7 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from copied_table import kill_a_slot
+from deadline import DEADLINE_S
 from deltalake import DeltaTable, write_deltalake
 from iceberg import catalog_in, place_of
 from processes import await_condition
@@ -150,7 +151,7 @@ def test_windows_of_a_growing_table_have_all_rows_though_slots_die(
             grow()
         await_condition(are_all_windows_there, 60, 0.1)
     finally:
-        job.cancel().result(20)
+        job.cancel().result(DEADLINE_S)
 
 
 def test_a_query_goes_by_the_times_of_files(table: Table) -> None:

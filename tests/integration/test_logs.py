@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.datastream.functions import MapFunction
 from flowyarn.errors import JobFailedError
@@ -52,7 +53,7 @@ class Cluster:
 
     def logs(self, *arguments: str) -> str:
         done = subprocess.run(
-            self.command(*arguments), capture_output=True, text=True, check=True, timeout=60
+            self.command(*arguments), capture_output=True, text=True, check=True, timeout=DEADLINE_S
         )
         return done.stdout
 
@@ -77,7 +78,7 @@ def test_tasks_log_to_their_task_manager_and_flow_logs_shows_it(cluster: Cluster
     cluster.run()
     (file,) = cluster.folder.glob("*-taskmanager-*.log")
     written: list[str] = []
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + DEADLINE_S
     while sum(" has ended: slot process " in line for line in written) < 2:  # its last words
         assert time.monotonic() < deadline, written[-5:]
         time.sleep(0.05)
@@ -130,7 +131,7 @@ def test_text_of_a_job_is_only_text(cluster: Cluster) -> None:
         capture_output=True,
         text=True,
         check=True,
-        timeout=60,
+        timeout=DEADLINE_S,
     ).stdout
     (line,) = (line for line in listed.splitlines() if "forged" in line)
     assert line.isprintable()
@@ -155,11 +156,11 @@ def test_following_a_cluster_to_its_end(cluster: Cluster) -> None:
         reader.start()
         try:
             cluster.run()
-            assert shown.wait(30)
+            assert shown.wait(DEADLINE_S)
             for process in (cluster.started.task_manager, cluster.started.job_manager):
                 process.terminate()
-                process.wait(10)
-            assert follower.wait(30) == 0
+                process.wait(DEADLINE_S)
+            assert follower.wait(DEADLINE_S) == 0
             assert "its cluster is over" in follower.stderr.read()
         finally:
             follower.kill()

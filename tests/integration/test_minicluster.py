@@ -17,6 +17,7 @@ from typing import Any
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 from processes import children
 
 from flowyarn.common.job_status import JobStatus
@@ -45,7 +46,7 @@ def nothing_left_behind(
     # What asyncio and the zygote's machinery open once and keep is opened before counting.
     descriptors = me.num_fds()
     yield
-    deadline = time.monotonic() + 3
+    deadline = time.monotonic() + DEADLINE_S
     while time.monotonic() < deadline:
         threads = [t.name for t in threading.enumerate() if t.name.startswith("flowyarn")]
         left = [*children(), *threads, *tmp_path.glob("flowyarn-*")]
@@ -84,7 +85,7 @@ def run_program(text: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         [sys.executable, "-c", textwrap.dedent(text), *arguments],
         capture_output=True,
         text=True,
-        timeout=30,
+        timeout=DEADLINE_S,
         check=False,
     )
 
@@ -194,7 +195,7 @@ def test_execute_async_and_cancel(parallelism: int) -> None:
     assert client.progress().status is JobStatus.RUNNING
     client.cancel().result()
     with pytest.raises(JobCancelledError):
-        client.get_job_execution_result().result(10)
+        client.get_job_execution_result().result(DEADLINE_S)
     assert client.get_job_status().result() is JobStatus.CANCELED
 
 
@@ -279,7 +280,7 @@ def test_a_killed_program_takes_its_processes_with_it() -> None:
         family = psutil.Process(process.pid).children(recursive=True)
         assert len(family) >= 3  # a zygote and two slots
         process.kill()
-    deadline = time.monotonic() + 1
+    deadline = time.monotonic() + DEADLINE_S
     while any(is_alive(one) for one in family) and time.monotonic() < deadline:
         time.sleep(0.005)
     assert [one for one in family if is_alive(one)] == []
@@ -298,7 +299,7 @@ def test_a_job_from_another_thread_does_not_need_the_main_thread() -> None:
 
     thread = threading.Thread(target=work)
     thread.start()
-    thread.join(20)
+    thread.join(DEADLINE_S)
     assert results == [2, 3, 4]
 
 
@@ -306,9 +307,9 @@ def test_a_client_answers_after_the_job_is_over() -> None:
     env = environment(1)
     env.from_collection([1, 2, 3]).map(lambda n: n).filter(lambda _: False).print()
     client = env.execute_async()
-    first = client.get_job_execution_result().result(10)
+    first = client.get_job_execution_result().result(DEADLINE_S)
     again = client.get_job_execution_result()
-    assert again.result(10).get_net_runtime() == first.get_net_runtime()
+    assert again.result(DEADLINE_S).get_net_runtime() == first.get_net_runtime()
     assert again.done()
     assert client.get_job_status().result() is JobStatus.FINISHED
     assert client.progress().vertices[0].status == "FINISHED"

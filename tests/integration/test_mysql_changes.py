@@ -10,6 +10,7 @@ from typing import Any
 import mysql_values
 import pytest
 from database_server import DatabaseServer
+from deadline import DEADLINE_S
 
 from flowyarn.connectors.cdc.database import Change, Start, Startup, StartupMode, Values
 from flowyarn.connectors.cdc.mysql.database import MySqlDatabase
@@ -41,7 +42,7 @@ def copied(reader: MySqlDatabase, start: Start) -> list[Values]:
 def logged(reader: MySqlDatabase, start: Start, count: int) -> tuple[list[Change], Position]:
     """So many changes from the start on, and where the log stands then."""
     changes: list[Change] = []
-    end_s = time.monotonic() + 60
+    end_s = time.monotonic() + DEADLINE_S
     with closing(reader.open_log(start.tables, start.position)) as log:
         position = start.position
         while len(changes) < count and time.monotonic() < end_s:

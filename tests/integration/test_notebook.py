@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 
 pytestmark = pytest.mark.integration
 
@@ -65,7 +66,7 @@ def test_a_notebook() -> None:
         env={**os.environ, "PYTHONPATH": path},
         capture_output=True,
         text=True,
-        timeout=100,
+        timeout=DEADLINE_S,
         check=False,
     )
     assert ran.returncode == 0, ran.stderr[-3000:]

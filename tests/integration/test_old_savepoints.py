@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common import Configuration, Time, Types, WatermarkStrategy
 from flowyarn.datastream import StreamExecutionEnvironment
@@ -126,7 +127,7 @@ def make(name: str) -> None:
         while True:
             time.sleep(1)
             try:
-                savepoint = client.stop_with_savepoint(False, folder).result(60)
+                savepoint = client.stop_with_savepoint(False, folder).result(DEADLINE_S)
             except ClusterError as error:
                 if "do not all run" not in str(error):
                     raise

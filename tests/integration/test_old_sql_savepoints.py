@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common import Configuration, Types
 from flowyarn.datastream import DataStream, StreamExecutionEnvironment
@@ -122,7 +123,7 @@ def make(name: str) -> None:
     with tempfile.TemporaryDirectory() as folder:
         for _ in attempts():
             try:
-                savepoint = client.stop_with_savepoint(False, folder).result(60)
+                savepoint = client.stop_with_savepoint(False, folder).result(DEADLINE_S)
             except ClusterError as error:
                 if "do not all run" not in str(error):
                     raise

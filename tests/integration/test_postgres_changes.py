@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from database_server import DatabaseServer
+from deadline import DEADLINE_S
 from processes import await_condition
 
 from flowyarn.connectors.cdc.database import Change, Database, Start, Startup, StartupMode, Values
@@ -101,7 +102,7 @@ def logged(
 ) -> tuple[list[Change], Position]:
     """So many changes from the start on, and where the log stands then."""
     changes: list[Change] = []
-    end_s = time.monotonic() + 60
+    end_s = time.monotonic() + DEADLINE_S
     with closing(database.open_log(start.tables, start.position)) as log:
         position = start.position
         while len(changes) < count and time.monotonic() < end_s:
@@ -161,7 +162,7 @@ def test_changes_that_are_gone_are_told(reader: Reader) -> None:
         f"SELECT 1 FROM pg_replication_slots WHERE slot_name = 's_{table}' "
         f"AND confirmed_flush_lsn >= '{as_text(position.lsn)}'"
     )
-    await_condition(lambda: reader.server.query(confirmed), 30)
+    await_condition(lambda: reader.server.query(confirmed))
     with pytest.raises(InputLostError, match=r"changes since .* are lost: .* has gone on to"):
         logged(database, start, 1)
     elsewhere = start._replace(position=position._replace(system="1"))

@@ -6,6 +6,7 @@ import urllib.request
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 from prometheus_text import Samples
 
@@ -54,7 +55,7 @@ def test_the_metrics_of_all_processes_are_on_one_page(start_cluster: Any) -> Non
 
     await_condition(lambda: len(counted()) == 2)
     samples = page()
-    client.cancel().result(10)
+    client.cancel().result(DEADLINE_S)
 
     assert min(samples.of(f"{OPERATOR}_length_sum")) > 0
     assert min(samples.of(f"{OPERATOR}_numRecordsIn", operator_name="price")) > 0

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from ports import free_port
 from processes import await_condition
 from redis import Redis
@@ -130,7 +131,7 @@ def test_nothing_is_lost_though_the_server_dies(
         redis.kill()
         redis.start()
     Path(calm).touch()
-    job.get_job_execution_result().result(60)
+    job.get_job_execution_result().result(DEADLINE_S)
     assert client.hgetall("squares") == {str(n): str(n * n) for n in range(COUNT)}
 
 
@@ -143,7 +144,7 @@ def test_a_full_server_is_waited_for(redis: Service, client: Redis) -> None:
     await_condition(lambda: client.info("errorstats").get("errorstat_OOM"))
     assert client.get("a") is None
     client.config_set("maxmemory", 0)
-    job.get_job_execution_result().result(20)
+    job.get_job_execution_result().result(DEADLINE_S)
     assert client.get("a") == "1"
 
 

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 
 pytestmark = pytest.mark.integration
@@ -338,7 +339,7 @@ def job(request: pytest.FixtureRequest, cluster: Any, get: Get) -> Iterator[dict
     stream.reduce(lambda a, b: (a[0], a[1] + b[1])).print()
     client = env.execute_async(request.param)
     path = f"/jobs/{client.get_job_id()}"
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + DEADLINE_S
     waiting = threading.Event()
     while True:
         details = get(path)
@@ -350,7 +351,7 @@ def job(request: pytest.FixtureRequest, cluster: Any, get: Get) -> Iterator[dict
         waiting.wait(0.05)
     yield details
     if request.param == "RUNNING":
-        client.cancel().result(10)
+        client.cancel().result(DEADLINE_S)
 
 
 def test_what_is_told_of_a_job_has_flinks_shape(job: dict[str, Any], get: Get) -> None:
@@ -417,7 +418,7 @@ def test_checkpoints_have_flinks_shape(cluster: Any, get: Get) -> None:
     ]
     metrics = "lastCheckpointSize,numberOfCompletedCheckpoints"
     size, count = get(f"{path}/metrics?get={metrics}")
-    client.cancel().result(10)
+    client.cancel().result(DEADLINE_S)
     assert wrong == []
     assert last["state_size"] > 0
     assert (int(size["value"]) > 0, int(count["value"]) > 0) == (True, True)
@@ -428,7 +429,7 @@ def test_the_operators_of_a_chain_are_counted_singly(cluster: Any, get: Get) -> 
     large = env.from_collection([1, 2, 3]).filter(lambda n: n > 1).name("large ones: only")
     large.flat_map(lambda n: [n] * n).name("more").print().name("out")
     client = env.execute_async("counted")
-    client.get_job_execution_result().result(20)
+    client.get_job_execution_result().result(DEADLINE_S)
     path = f"/jobs/{client.get_job_id()}"
     (vertex,) = get(path)["vertices"]
     operators = ("large_ones__only", "more", "Sink__out")

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
@@ -60,16 +61,16 @@ def running(monkeypatch: pytest.MonkeyPatch, tls: ssl.SSLContext | None = None) 
 
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
-    asyncio.run_coroutine_threadsafe(start(), loop).result(10)
+    asyncio.run_coroutine_threadsafe(start(), loop).result(DEADLINE_S)
     yield port
-    asyncio.run_coroutine_threadsafe(server.close(), loop).result(10)
+    asyncio.run_coroutine_threadsafe(server.close(), loop).result(DEADLINE_S)
     loop.call_soon_threadsafe(loop.stop)
     thread.join()
     loop.close()
 
 
 def connect(port: int, sent: bytes = b"") -> socket.socket:
-    connection = socket.create_connection(("127.0.0.1", port), timeout=20)
+    connection = socket.create_connection(("127.0.0.1", port), timeout=DEADLINE_S)
     connection.sendall(sent)
     return connection
 
@@ -110,7 +111,7 @@ def test_who_says_half_of_it_is_hung_up_on(port: int, sent: bytes) -> None:
 
 def test_a_trickle_does_not_keep_a_connection_open(port: int) -> None:
     with connect(port, b"GET / HTTP/1.1\r\n") as connection:
-        deadline = time.monotonic() + 15
+        deadline = time.monotonic() + DEADLINE_S
         with pytest.raises(OSError):
             while True:
                 connection.sendall(b"X-Slow: 1\r\n")
@@ -122,7 +123,7 @@ def test_the_rest_of_a_body_that_nobody_wants_is_not_waited_for(port: int) -> No
     head = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n"
     with connect(port, head) as connection:
         assert connection.recv(1000).startswith(b"HTTP/1.1 200")
-        deadline = time.monotonic() + 15
+        deadline = time.monotonic() + DEADLINE_S
         with pytest.raises(OSError):
             while True:
                 connection.sendall(b"x")
@@ -166,7 +167,7 @@ def test_who_asks_again_and_again_and_reads_nothing_keeps_nobody_out(port: int) 
         held.append(connection)
     assert ask(port).endswith(b"hello")
     try:
-        await_condition(lambda: not any(map(_is_open, held)), 20)
+        await_condition(lambda: not any(map(_is_open, held)))
     finally:
         for connection in held:
             connection.close()

@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 from browser import Browser, chromium
+from deadline import DEADLINE_S
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.system.clock import SystemClock
@@ -84,7 +85,7 @@ def endless(site: Site) -> Iterator[str]:
     ).name("join").print().name("out")
     client = env.execute_async(EVIL)
     yield str(client.get_job_id())
-    client.cancel().result(10)
+    client.cancel().result(DEADLINE_S)
 
 
 @pytest.fixture(scope="module")
@@ -97,7 +98,7 @@ def failed(site: Site) -> str:
 
     env.from_collection([7]).map(fail).print()
     client = env.execute_async("prices")
-    assert client.get_job_execution_result().exception(20) is not None
+    assert client.get_job_execution_result().exception(DEADLINE_S) is not None
     return str(client.get_job_id())
 
 
@@ -214,7 +215,7 @@ def test_a_job_of_any_name_is_found_and_read(browser: Browser, site: Site, name:
     env = site.cluster.environment(1)
     env.from_collection([7]).print()
     client = env.execute_async(name)
-    client.get_job_execution_result().result(20)
+    client.get_job_execution_result().result(DEADLINE_S)
     browser.open(site.url)
     link = f"td.name a[href$='{client.get_job_id()}']"
     assert browser.find(link).size["height"] < 200, "a name takes no more than a few lines"
@@ -321,9 +322,9 @@ def served(make: Callable[[JobManager], Any], port: int = 0) -> Iterator[int]:
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
     try:
-        asyncio.run_coroutine_threadsafe(begin(), loop).result(10)
+        asyncio.run_coroutine_threadsafe(begin(), loop).result(DEADLINE_S)
         yield listener.getsockname()[1]
-        asyncio.run_coroutine_threadsafe(end(), loop).result(10)
+        asyncio.run_coroutine_threadsafe(end(), loop).result(DEADLINE_S)
     finally:
         loop.call_soon_threadsafe(loop.stop)
         thread.join()

@@ -13,6 +13,7 @@ from typing import Any
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 
 from flowyarn.common import RestartStrategies, Types, WatermarkStrategy
@@ -74,11 +75,11 @@ def test_a_job_survives_a_slot_a_task_manager_and_its_coordinators(
 
     busy = next(one for one in managers.values() if forked_by(one))
     busy.kill()
-    busy.wait(5)
+    busy.wait(DEADLINE_S)
     await_condition(lambda: runs_again(3))
 
     go.touch()
-    client.get_job_execution_result().result(20)
+    client.get_job_execution_result().result(DEADLINE_S)
     assert lines_of(out) == list(range(100))
     [metric] = client._rest.get(f"/jobs/{client.get_job_id()}/metrics?get=numRestarts")
     assert float(metric["value"]) == 3
@@ -140,7 +141,7 @@ def test_a_line_of_many_restarts_alone(start_cluster: Callable[..., Any], tmp_pa
     await_condition(lambda: completed() > then)  # all run again
     assert len(before & {one.pid for one in forked_by(slots)}) == 2
     (tmp_path / "go").touch()
-    client.get_job_execution_result().result(60)
+    client.get_job_execution_result().result(DEADLINE_S)
     tallies = [tuple(map(int, (tmp_path / str(n)).read_text().split())) for n in range(3)]
     assert [sum(one) for one in zip(*tallies, strict=True)] == [30_000, 30_000 * 29_999 // 2]
 
@@ -220,7 +221,7 @@ def test_flow_run_says_why_a_job_was_restarted(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "flowyarn.cli.main", "run", "-t", "local"]
     command += ["-D", "restart-strategy.type=fixed-delay", "job.py"]
     done = subprocess.run(
-        command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False
+        command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S, check=False
     )
     assert done.returncode == 0, done
     [line] = [one for one in done.stderr.splitlines() if "restarted" in one]
@@ -234,7 +235,7 @@ def test_a_program_run_by_python_says_why_its_job_was_restarted(tmp_path: Path) 
     program = "from flowyarn.common import RestartStrategies" + PROGRAM
     command = [sys.executable, "-c", program.replace("env.execute()", once)]
     done = subprocess.run(
-        command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False
+        command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S, check=False
     )
     assert (done.returncode, done.stdout) == (0, "1\n"), done
     line, *traceback = done.stderr.splitlines()
@@ -272,7 +273,7 @@ def test_a_function_that_cannot_snapshot_is_shown_with_each_cause(tmp_path: Path
     (tmp_path / "job.py").write_text(ALWAYS_FAILS)
     (tmp_path / "flowyarn").mkdir()  # a checkout beside the program: Python takes it for a package
     command = [sys.executable, "job.py"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S)
     shown = done.stderr.partition("restarted from the beginning (1st time): ")[2]
     assert shown.startswith("ValueError: no state today in"), done.stderr
     assert "(job.py, line 15)" in shown.splitlines()[0]

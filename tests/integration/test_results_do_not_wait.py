@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common import Types
 from flowyarn.datastream import (
@@ -24,8 +25,6 @@ from flowyarn.datastream.functions import SinkFunction
 
 pytestmark = pytest.mark.integration
 
-#: More than anything here takes on the busiest machine.
-TIMEOUT_S = 30
 #: The calls that are slow: an early one, and those soon after it.
 SLOW = {3, 10, 11, 15}
 COUNT = 20
@@ -41,7 +40,7 @@ class Results(NamedTuple):
 
     def wait_for(self, numbers: range) -> bool:
         """Wait until all of them have come; whether they did."""
-        deadline = time.monotonic() + TIMEOUT_S
+        deadline = time.monotonic() + DEADLINE_S
         while not all((self.folder / str(number)).exists() for number in numbers):
             if time.monotonic() > deadline:
                 return False

@@ -12,6 +12,7 @@ from typing import Any
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 
 from flowyarn.common import (
@@ -114,7 +115,7 @@ def test_processes_are_killed(start_cluster: Callable[..., Any], tmp_path: Path)
     os.kill(forked_by(busy)[0].pid, signal.SIGKILL)
     await_condition(lambda: restarts() == 2)
     go.touch()
-    client.get_job_execution_result().result(30)
+    client.get_job_execution_result().result(DEADLINE_S)
     assert written(out) == list(range(NUMBERS))
 
 
@@ -153,7 +154,7 @@ def test_a_job_that_loses_a_slot_disturbs_no_other(
     await_condition(lambda: job("unlucky")["restarts"] == 1)
     go.touch()
     for name, client in clients.items():
-        client.get_job_execution_result().result(30)
+        client.get_job_execution_result().result(DEADLINE_S)
         assert written(tmp_path / name) == list(range(NUMBERS))
     assert job("lucky")["restarts"] == 0
 
@@ -202,7 +203,7 @@ def test_a_savepoint_keeps_what_a_cancelled_job_has_written(tmp_path: Path) -> N
 
     for takes_savepoint in (False, True):
         job, savepoint = start(), ""
-        await_condition(lambda: any(path.stat().st_size for path in hidden()), 30)
+        await_condition(lambda: any(path.stat().st_size for path in hidden()))
         if takes_savepoint:
             savepoint = job.trigger_savepoint(str(tmp_path / "savepoints")).result()
         job.cancel().result()

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 from pyarrow import parquet
 
@@ -129,7 +130,7 @@ class Job:
     def await_more(self) -> None:
         """Wait until more can be seen: a checkpoint is complete."""
         before = len(self.parts())
-        await_condition(lambda: len(self.parts()) > before, 30)
+        await_condition(lambda: len(self.parts()) > before)
 
     def check(self) -> None:
         """It has written what a run without interruption does, and left nothing half done."""
@@ -146,12 +147,12 @@ def test_a_job_is_stopped_changed_and_started_with_another_parallelism(
     for parallelism, new in ((1, False), (3, True)):
         client = job.start(cluster.environment(parallelism), savepoint, new)
         job.await_more()
-        savepoint = client.stop_with_savepoint(False, job.savepoints).result(30)
-        assert client.get_job_status().result(5) is JobStatus.FINISHED
+        savepoint = client.stop_with_savepoint(False, job.savepoints).result(DEADLINE_S)
+        assert client.get_job_status().result(DEADLINE_S) is JobStatus.FINISHED
         moved = Path(savepoint).rename(tmp_path / f"moved-{parallelism}")
         savepoint = str(moved)
     job.go.touch()
-    job.start(cluster.environment(2), savepoint).get_job_execution_result().result(60)
+    job.start(cluster.environment(2), savepoint).get_job_execution_result().result(DEADLINE_S)
     job.check()
 
 
@@ -162,14 +163,14 @@ def test_files_that_wait_for_others_outlive_their_job(
     job = Job(tmp_path, compacted=1_000_000)
     cluster = start_cluster(task_managers=1, slots=1)
     client = job.start(cluster.environment(1))
-    await_condition(lambda: len([*job.out.rglob(".part-*")]) > 5, 30)
-    savepoint = client.trigger_savepoint(job.savepoints).result(30)
+    await_condition(lambda: len([*job.out.rglob(".part-*")]) > 5)
+    savepoint = client.trigger_savepoint(job.savepoints).result(DEADLINE_S)
     for process in cluster.processes:
         process.kill()
     assert not job.parts()
     job.go.touch()
     cluster = start_cluster(task_managers=1, slots=1)
-    job.start(cluster.environment(1), savepoint).get_job_execution_result().result(60)
+    job.start(cluster.environment(1), savepoint).get_job_execution_result().result(DEADLINE_S)
     assert job.lines() == EXPECTED
 
 
@@ -196,7 +197,7 @@ def test_a_running_job_gets_another_parallelism(
         "Rescaling: parallelism 2 was asked for",
     ]
     job.go.touch()
-    client.get_job_execution_result().result(60)
+    client.get_job_execution_result().result(DEADLINE_S)
     job.check()
 
 
@@ -212,12 +213,12 @@ def test_a_job_without_an_interval_moves_too(
 
     def await_work() -> None:
         written = set(job.out.rglob("*part-*"))
-        await_condition(lambda: set(job.out.rglob("*part-*")) - written, 60)
-        await_condition(lambda: flow(["checkpoint", *where]) == 0, 60)
+        await_condition(lambda: set(job.out.rglob("*part-*")) - written)
+        await_condition(lambda: flow(["checkpoint", *where]) == 0)
 
     await_work()
-    savepoint = client.stop_with_savepoint(False, job.savepoints).result(30)
-    assert client.get_job_status().result(5) is JobStatus.FINISHED
+    savepoint = client.stop_with_savepoint(False, job.savepoints).result(DEADLINE_S)
+    assert client.get_job_status().result(DEADLINE_S) is JobStatus.FINISHED
     assert job.lines() and not job.lines() - EXPECTED, "it shows all until the savepoint"
     client = job.start(cluster.environment(3), savepoint)
     where = ["-m", address, str(client.get_job_id())]
@@ -227,7 +228,7 @@ def test_a_job_without_an_interval_moves_too(
     assert flow(["cancel", "-s", job.savepoints, *where]) == 0
     savepoint = max(Path(job.savepoints).iterdir(), key=lambda path: path.stat().st_mtime)
     job.go.touch()
-    job.start(cluster.environment(1), str(savepoint)).get_job_execution_result().result(60)
+    job.start(cluster.environment(1), str(savepoint)).get_job_execution_result().result(DEADLINE_S)
     job.check()
 
 
@@ -261,9 +262,9 @@ def test_savepoints_by_the_command(
     assert "nobody says where savepoints go" in capsys.readouterr().err
     path = said("cancel", "-s", job.savepoints, job_id).strip().split("stored in ")[1].rstrip(".")
     with pytest.raises(JobCancelledError):
-        client.get_job_execution_result().result(10)
+        client.get_job_execution_result().result(DEADLINE_S)
     job.go.touch()
-    job.start(cluster.environment(1), path).get_job_execution_result().result(60)
+    job.start(cluster.environment(1), path).get_job_execution_result().result(DEADLINE_S)
     job.check()
 
 
@@ -273,14 +274,14 @@ def test_an_embedded_job_is_drained(tmp_path: Path) -> None:
     env.set_parallelism(2)
     client = job.start(env)
     job.await_more()
-    savepoint = client.stop_with_savepoint(True, job.savepoints).result(30)
+    savepoint = client.stop_with_savepoint(True, job.savepoints).result(DEADLINE_S)
     lines = [line for path in job.parts() for line in path.read_text().splitlines()]
     counted = sum(line.startswith("key") for line in lines)
     assert counted < NUMBERS, "it was stopped before its end"
     job.go.touch()
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)
-    job.start(env, savepoint).get_job_execution_result().result(60)
+    job.start(env, savepoint).get_job_execution_result().result(DEADLINE_S)
     lines = [line for path in job.parts() for line in path.read_text().splitlines()]
     counts = Counter(line for line in lines if line.startswith("key"))
     assert counts == Counter({line: 1 for line in EXPECTED if line.startswith("key")})
@@ -294,9 +295,9 @@ def test_what_does_not_fit_is_told_before_anything_starts(tmp_path: Path) -> Non
     env.set_parallelism(1)
     client = job.start(env)
     with pytest.raises((ClusterError, StateError)):
-        client.trigger_savepoint(str(tmp_path / "go" / "x")).result(30)
+        client.trigger_savepoint(str(tmp_path / "go" / "x")).result(DEADLINE_S)
     job.await_more()
-    savepoint = client.stop_with_savepoint(False, job.savepoints).result(30)
+    savepoint = client.stop_with_savepoint(False, job.savepoints).result(DEADLINE_S)
     env = StreamExecutionEnvironment.get_execution_environment()
     env.configure(Configuration().set_string("execution.state-recovery.path", savepoint))
     env.from_collection([1]).map(str).uid("texts").print()

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 
 from flowyarn.cli.main import flow
@@ -73,7 +74,7 @@ class Job:
     def check_end(self) -> None:
         """It ends, and has counted as if nothing had happened."""
         self.go.touch()
-        self.client.get_job_execution_result().result(60)
+        self.client.get_job_execution_result().result(DEADLINE_S)
         files = [self.out] if self.out.is_file() else list(self.out.iterdir())
         lines = sorted(line for file in files for line in file.read_text().splitlines())
         assert lines == sorted(f"{key} {NUMBERS // KEYS}" for key in range(KEYS))
@@ -89,12 +90,12 @@ def test_a_reactive_job_uses_all_slots_there_are(
         "jobmanager.adaptive-scheduler.scaling-interval.min: 1 s\n",
     )
     job = Job(cluster.environment(1), f"localhost:{cluster.rest_port}", tmp_path, capsys)
-    await_condition(lambda: job.runs_with(2), 20)
+    await_condition(lambda: job.runs_with(2))
     assert job.client.progress().last_restarts == ()
     cluster.start_task_manager()
-    await_condition(lambda: job.runs_with(4), 20)
+    await_condition(lambda: job.runs_with(4))
     cluster.task_manager.kill()
-    await_condition(lambda: job.runs_with(2), 20)
+    await_condition(lambda: job.runs_with(2))
     causes = [one.cause for one in job.client.progress().last_restarts]
     assert causes[0] == "Rescaling: parallelism 4 instead of 2: there are slots for 4"
     assert causes[-1] == "Rescaling: parallelism 2 instead of 4: there are slots for 2"
@@ -114,7 +115,7 @@ def test_a_job_that_has_too_much_to_do_gets_more_subtasks(
         .set_string("job.autoscaler.vertex.max-parallelism", "2")
     )
     job = Job(env, f"localhost:{cluster.rest_port}", tmp_path, capsys)
-    await_condition(lambda: job.runs_with(2), 30)
+    await_condition(lambda: job.runs_with(2))
     assert flow(["list", "-m", job.address]) == 0
     told = capsys.readouterr().out
     assert "parallelism 2 instead of 1: KEYED PROCESS" in told and " was busy " in told

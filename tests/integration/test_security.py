@@ -30,6 +30,7 @@ from typing import Any
 import psutil
 import pytest
 import stranger
+from deadline import DEADLINE_S
 from ports import free_port
 from processes import await_condition
 from stranger import as_stranger
@@ -76,7 +77,9 @@ class Cluster:
         await_condition(lambda: self.records() > 0)
 
     def get(self, path: str) -> Any:
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.port}{path}", timeout=20) as answer:
+        with urllib.request.urlopen(
+            f"http://127.0.0.1:{self.port}{path}", timeout=DEADLINE_S
+        ) as answer:
             return json.load(answer)
 
     def records(self) -> int:
@@ -237,7 +240,7 @@ def test_who_reaches_the_near_end_of_a_tunnel_can_look_and_no_more(
 
 def _own_status(host: str, port: int, **headers: str) -> int:
     """What the owner's own program is answered to a question that only he may ask."""
-    connection = http.client.HTTPConnection(host, port, timeout=20)
+    connection = http.client.HTTPConnection(host, port, timeout=DEADLINE_S)
     connection.request("GET", "/jobmanager/config", headers=headers)
     status = connection.getresponse().status
     connection.close()
@@ -341,7 +344,7 @@ def test_ten_thousand_strange_requests_are_no_failure_of_the_server(cluster: Clu
     def ask(seed: int) -> Counter[int]:
         """The statuses of 625 requests."""
         rng, seen = random.Random(seed), Counter[int]()
-        connection = _Careless("127.0.0.1", cluster.port, timeout=20)
+        connection = _Careless("127.0.0.1", cluster.port, timeout=DEADLINE_S)
         for _ in range(625):
             template = rng.choice(templates)
             path = template.format(*(rng.choice(odd) for _ in range(template.count("{}"))))
@@ -438,7 +441,7 @@ def test_a_stranger_behind_an_address_gets_neither_token_nor_program(
             [sys.executable, "-m", "flowyarn.cli.main", *arguments],
             capture_output=True,
             text=True,
-            timeout=60,
+            timeout=DEADLINE_S,
         )
     finally:
         pretender.close()
@@ -496,7 +499,7 @@ def test_files_that_a_stranger_leaves_are_neither_believed_nor_written(
 
     def run(*command: str) -> str:
         done = subprocess.run(
-            command, env=environ, capture_output=True, text=True, timeout=60, check=False
+            command, env=environ, capture_output=True, text=True, timeout=DEADLINE_S, check=False
         )
         return done.stdout + done.stderr
 

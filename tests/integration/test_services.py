@@ -11,6 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 from database_server import DatabaseServer
+from deadline import DEADLINE_S
 from ports import free_port
 from services import SERVICES, Service, service_folder
 from stranger import as_stranger
@@ -56,7 +57,9 @@ def test_data_of_a_server_that_let_everybody_in_are_not_served() -> None:
         (folder / "redis" / "data").mkdir(parents=True)
         environ = {**os.environ, "FLOW_SERVICES_DIR": str(folder)}
         command = [str(SERVICES), "start", "redis"]
-        done = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=100)
+        done = subprocess.run(
+            command, env=environ, capture_output=True, text=True, timeout=DEADLINE_S
+        )
     assert done.returncode == 1 and "let everybody in" in done.stderr
 
 

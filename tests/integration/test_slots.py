@@ -14,6 +14,7 @@ from typing import Any
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition, children, zygotes
 
 from flowyarn.common.job_client import JobClient, VertexProgress
@@ -91,7 +92,7 @@ def running(client: JobClient) -> Iterator[JobClient]:
     finally:
         client.cancel().result()
         with contextlib.suppress(JobCancelledError, JobFailedError):
-            client.get_job_execution_result().result(10)
+            client.get_job_execution_result().result(DEADLINE_S)
         await_condition(lambda: not children())
 
 
@@ -100,7 +101,7 @@ def cancel_time_s(client: JobClient) -> float:
         start = time.monotonic()
         client.cancel().result()
         with pytest.raises(JobCancelledError):
-            client.get_job_execution_result().result(10)
+            client.get_job_execution_result().result(DEADLINE_S)
         return time.monotonic() - start
 
 
@@ -143,7 +144,7 @@ def test_a_killed_slot_fails_the_job_at_once_with_a_reason() -> None:
         await_condition(lambda: client.get_job_status().result() is not JobStatus.RUNNING)
         assert time.monotonic() - start < 0.2
         with pytest.raises(JobFailedError, match=f"slot process {slot.pid} ended: killed by SIGK"):
-            client.get_job_execution_result().result(10)
+            client.get_job_execution_result().result(DEADLINE_S)
 
 
 def test_a_slot_that_exits_says_with_which_code() -> None:
@@ -179,7 +180,7 @@ def test_what_user_code_left_running_does_not_outlive_the_slot(tmp_path: Path, h
     elif how == "loses its zygote":
         os.kill(zygotes()[-1], signal.SIGKILL)
     with contextlib.suppress(JobCancelledError, JobFailedError):
-        client.get_job_execution_result().result(10)
+        client.get_job_execution_result().result(DEADLINE_S)
     await_condition(lambda: not any(map(runs, tmp_path.iterdir())))
 
 

@@ -14,6 +14,7 @@ from typing import Any
 import psutil
 import pyarrow as pa
 import pytest
+from deadline import DEADLINE_S
 from deltalake import DeltaTable, QueryBuilder
 from hive import MetastoreServer
 from iceberg import ids
@@ -237,9 +238,9 @@ def test_spark_compacts_and_cleans_a_table_that_is_written_and_followed(
         first.clean()
     assert len(first.ids()) < COUNT, "all that was while the job wrote"
     hurry.touch()
-    writing.get_job_execution_result().result(120)
+    writing.get_job_execution_result().result(DEADLINE_S)
     await_condition(lambda: len(copy.ids()) == COUNT, 90, 0.5)
-    copying.cancel().result(30)
+    copying.cancel().result(DEADLINE_S)
 
     # A week later Spark knows each of our files as the table's, and removes only a stranger.
     stranger = first.folder / "stranger.parquet"

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 from standalone import StandaloneCluster
 
@@ -624,7 +625,7 @@ def test_a_query_goes_on_from_its_savepoint(tmp_path: Path) -> None:
     tables, insert = counted(tmp_path)
     client = tables.execute_sql(insert).get_job_client()
     assert client is not None
-    await_condition(lambda: count() > 200, 60)
+    await_condition(lambda: count() > 200)
     savepoint = client.stop_with_savepoint(False, str(tmp_path / "savepoints")).result()
     assert 200 < count() < 4000, "it was stopped in its midst"
     tables, insert = counted(tmp_path, savepoint)
@@ -651,7 +652,7 @@ def test_flow_sql_on_a_cluster(
 
     def flow(command: str, *arguments: str) -> str:
         line = [sys.executable, "-m", "flowyarn.cli.main", command, "-m", where, *arguments]
-        done = subprocess.run(line, capture_output=True, text=True, timeout=120)
+        done = subprocess.run(line, capture_output=True, text=True, timeout=DEADLINE_S)
         assert done.returncode == 0, done.stderr
         return done.stdout + done.stderr
 

@@ -161,7 +161,7 @@ def test_documents_are_written_replaced_and_deleted(
             'connector' = '{name}', 'hosts' = '{server.address}',
             'index' = '{index}')""")
     tables.execute_sql(f"INSERT INTO counts {CHANGES}").wait()
-    await_condition(lambda: len(server.documents(index)) == 2, 20)
+    await_condition(lambda: len(server.documents(index)) == 2)
     assert server.documents(index) == {
         "1": {"k": 1, "n": 1, "last_v": 10},
         "2": {"k": 2, "n": 2, "last_v": 21},

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from ports import free_port
 from processes import await_condition
 from standalone import StandaloneCluster
@@ -53,7 +54,7 @@ class Gateway:
         data = None if body is None else json.dumps(body).encode()
         url = f"http://localhost:{self.port}/v2{path}"
         request = urllib.request.Request(url, data, method=method)
-        with urllib.request.urlopen(request, timeout=60) as answer:
+        with urllib.request.urlopen(request, timeout=DEADLINE_S) as answer:
             return json.load(answer)
 
     def begin(self, statement: str) -> str:
@@ -81,7 +82,7 @@ def gateway(start_cluster_of_module: Callable[..., StandaloneCluster]) -> Iterat
     gateway = Gateway(start_cluster_of_module(task_managers=1, slots=4))
     yield gateway
     gateway.process.send_signal(signal.SIGTERM)
-    assert gateway.process.wait(30) == 0
+    assert gateway.process.wait(DEADLINE_S) == 0
 
 
 def test_statements_are_carried_out_in_their_order(gateway: Gateway, tmp_path: Path) -> None:
@@ -125,7 +126,7 @@ def test_queries_end_with_the_gateway(gateway: Gateway) -> None:
     while "jobID" not in page:
         page = other.ask("GET", page["nextResultUri"].removeprefix("/v2"))
     other.process.send_signal(signal.SIGTERM)
-    assert other.process.wait(30) == 0
+    assert other.process.wait(DEADLINE_S) == 0
     await_condition(lambda: gateway.jobs()[page["jobID"]] == "CANCELED")
 
 
@@ -163,7 +164,7 @@ def test_flinks_jdbc_driver(gateway: Gateway) -> None:
         ["java", "-cp", f"{jars}/*", str(CLIENTS / "Query.java"), url, *statements],
         capture_output=True,
         text=True,
-        timeout=120,
+        timeout=DEADLINE_S,
         check=False,
     )
     assert ran.returncode == 0, ran.stderr
@@ -223,7 +224,7 @@ def test_dbt(gateway: Gateway, tmp_path: Path) -> None:
             },
             capture_output=True,
             text=True,
-            timeout=120,
+            timeout=DEADLINE_S,
             check=False,
         )
         assert ran.returncode == 0, ran.stdout[-3000:]

@@ -9,6 +9,7 @@ from typing import Any
 
 import psutil
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 
 from flowyarn.common.job_status import JobStatus
@@ -57,7 +58,7 @@ def test_a_killed_slot_is_noticed_at_once(cluster: Any) -> None:
     await_condition(lambda: client.get_job_status().result() is JobStatus.FAILED)
     assert failing_ms(client) - killed_ms < 200
     with pytest.raises(JobFailedError, match="killed by SIGKILL"):
-        client.get_job_execution_result().result(10)
+        client.get_job_execution_result().result(DEADLINE_S)
 
 
 def test_a_killed_task_manager_is_noticed_and_takes_its_slots_along(cluster: Any) -> None:
@@ -68,10 +69,10 @@ def test_a_killed_task_manager_is_noticed_and_takes_its_slots_along(cluster: Any
     cluster.task_manager.kill()
     await_condition(lambda: client.get_job_status().result() is JobStatus.FAILED)
     assert failing_ms(client) - killed_ms < 1000
-    cluster.task_manager.wait(5)
+    cluster.task_manager.wait(DEADLINE_S)
     gone = (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD)
-    await_condition(lambda: not any(p.is_running() and p.status() not in gone for p in family), 2)
-    await_condition(lambda: not list(cluster.folder.glob("flowyarn-[!b]*")), 2)
+    await_condition(lambda: not any(p.is_running() and p.status() not in gone for p in family))
+    await_condition(lambda: not list(cluster.folder.glob("flowyarn-[!b]*")))
     cluster.start_task_manager()
     test_a_job_runs_and_its_output_is_tagged(cluster)
 
@@ -80,21 +81,21 @@ def test_sigterm_ends_a_task_manager_in_order(cluster: Any) -> None:
     client = sleeper(cluster)
     family = cluster.family()
     cluster.task_manager.terminate()
-    assert cluster.task_manager.wait(5) == 0
-    assert psutil.wait_procs(family, 1)[1] == []
+    assert cluster.task_manager.wait(DEADLINE_S) == 0
+    assert psutil.wait_procs(family, DEADLINE_S)[1] == []
     with pytest.raises(FlowyarnError, match="was lost"):
-        client.get_job_execution_result().result(10)
+        client.get_job_execution_result().result(DEADLINE_S)
     assert not list(cluster.folder.glob("flowyarn-[!b]*"))
 
 
 def test_it_comes_back_to_a_job_manager_that_was_restarted(cluster: Any) -> None:
     cluster.job_manager.terminate()
-    cluster.job_manager.wait(10)
-    assert cluster.task_manager.wait(5) == 0  # told to shut down
+    cluster.job_manager.wait(DEADLINE_S)
+    assert cluster.task_manager.wait(DEADLINE_S) == 0  # told to shut down
     cluster.start_job_manager()
     cluster.start_task_manager()
     cluster.job_manager.kill()
-    cluster.job_manager.wait(5)
+    cluster.job_manager.wait(DEADLINE_S)
     cluster.start_job_manager()
     test_a_job_runs_and_its_output_is_tagged(cluster)
 

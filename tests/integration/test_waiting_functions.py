@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common import Types, WatermarkStrategy
 from flowyarn.datastream import (
@@ -28,8 +29,6 @@ from flowyarn.errors import JobFailedError
 
 pytestmark = pytest.mark.integration
 
-#: More than anything here takes on the busiest machine.
-TIMEOUT_S = 60
 RULES = MapStateDescriptor("rules", Types.STRING(), Types.INT())
 
 
@@ -43,7 +42,7 @@ def waits_for(folder: Path, names: list[str]) -> Callable[[Any], bool]:
     """A function that returns whether all of these files came."""
 
     def call(value: Any) -> bool:
-        deadline = time.monotonic() + TIMEOUT_S
+        deadline = time.monotonic() + DEADLINE_S
         while not all((folder / name).exists() for name in names):
             if time.monotonic() > deadline:
                 return False
@@ -180,5 +179,5 @@ def test_a_failure_ends_the_job_though_another_function_waits_on(tmp_path: Path)
         env.execute()
     (left,) = [one for one in threading.enumerate() if one.name.startswith("flowyarn-pipeline")]
     pipe.write_text("")
-    left.join(TIMEOUT_S)
+    left.join(DEADLINE_S)
     assert not left.is_alive(), "it ends when its function returns"

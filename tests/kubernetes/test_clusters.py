@@ -65,7 +65,7 @@ def test_a_session_runs_jobs_and_is_gone_when_it_is_told_to(kubernetes: Kubernet
     assert broken.returncode == 1
     assert "ZeroDivisionError" in broken.stderr and "1 / (value - 50)" in broken.stderr
     kubernetes.delete()
-    await_condition(lambda: not kubernetes.left(), 60)
+    await_condition(lambda: not kubernetes.left())
 
 
 @pytest.mark.parametrize("replicas", [1, 2])
@@ -94,12 +94,11 @@ def test_nothing_is_lost_whichever_pod_is_deleted(kubernetes: Kubernetes, replic
     )
     try:
         for role in ("taskmanager", "jobmanager"):
-            await_condition(lambda: has_checkpoint(kubernetes), 100)
+            await_condition(lambda: has_checkpoint(kubernetes))
             [victim] = kubernetes.pods(role, ready=True)
             kubectl("delete", "pod", victim, "--grace-period=0", "--force")
             await_condition(
                 lambda old=victim, role=role: kubernetes.pods(role, ready=True) not in ([], [old]),
-                60,
             )
         said, _ = client.communicate(timeout=200)
     finally:
@@ -125,14 +124,14 @@ def test_a_program_can_run_on_the_cluster_which_ends_with_it(kubernetes: Kuberne
     path = program(kubernetes.shared, out=str(out))
     started = kubernetes.flow("run", f"local://{path}", target="application")
     assert started.returncode == 0, started.stderr
-    await_condition(lambda: "ApplicationSucceeded" in events(kubernetes), 60)
-    await_condition(lambda: not kubernetes.left(), 60)
+    await_condition(lambda: "ApplicationSucceeded" in events(kubernetes))
+    await_condition(lambda: not kubernetes.left())
     assert written(out) == list(range(100))
 
     path = program(kubernetes.shared, work="1 / (value - 50)")
     done = kubernetes.flow("run-application", NO_RESTART, path, target="application")
     assert done.returncode == 0, done.stderr
-    await_condition(lambda: "ZeroDivisionError" in events(kubernetes), 60)
+    await_condition(lambda: "ZeroDivisionError" in events(kubernetes))
 
 
 def events(kubernetes: Kubernetes) -> str:
@@ -164,7 +163,7 @@ def test_what_cannot_start_says_why_and_leaves_nothing(
     done = kubernetes.session(**options)
     assert done.returncode == 1
     assert what in done.stderr and "Traceback" not in done.stderr
-    await_condition(lambda: not kubernetes.left(), 60)
+    await_condition(lambda: not kubernetes.left())
 
 
 def test_a_quota(kubernetes: Kubernetes) -> None:

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from typing import TypeVar
 
 import pytest
+from deadline import DEADLINE_S
 from selenium import webdriver
 from selenium.common.exceptions import StaleElementReferenceException
 from selenium.webdriver.chrome.service import Service
@@ -23,7 +24,6 @@ FLAGS = (
     "--disable-background-networking --disable-component-update --disable-sync "
     "--disable-dev-shm-usage --force-device-scale-factor=1"
 )
-WAIT_S = 20.0
 
 T = TypeVar("T")
 
@@ -47,7 +47,7 @@ class Browser:
 
     def wait(self, condition: Callable[[], T], what: str) -> T:
         """What the condition gives as soon as it is true."""
-        deadline = time.monotonic() + WAIT_S
+        deadline = time.monotonic() + DEADLINE_S
         while True:
             try:
                 if value := condition():

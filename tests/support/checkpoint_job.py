@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from checkpoint_cases import Place
 from commands import flow
+from deadline import DEADLINE_S
 from processes import await_condition
 
 from flowyarn.common import RestartStrategies, Types
@@ -63,9 +64,9 @@ def test_a_job_goes_on_from_its_checkpoint(place: Place, tmp_path: Path, backend
     numbers.key_by(lambda _: 0).process(Count(tmp_path)).write_as_text(str(out))
     client = env.execute_async("counts")
     job = f"{checkpoints}/{client.get_job_id()}"
-    await_condition(lambda: has_checkpoint(place, job), 60)
+    await_condition(lambda: has_checkpoint(place, job))
     (tmp_path / "fail").touch()
-    client.get_job_execution_result().result(100)
+    client.get_job_execution_result().result(DEADLINE_S)
     [restart] = client.progress().last_restarts
     assert restart.checkpoint_id
     assert out.read_text().splitlines() == [f"{n} {n + 1}" for n in range(NUMBERS)]
@@ -85,10 +86,10 @@ def test_a_failed_job_is_debugged_from_its_checkpoints(place: Place, tmp_path: P
     numbers.key_by(lambda _: 0).process(Count(tmp_path)).uid("counts").print()
     client = env.execute_async("counts")
     job = f"{checkpoints}/{client.get_job_id()}"
-    await_condition(lambda: has_checkpoint(place, job), 60)
+    await_condition(lambda: has_checkpoint(place, job))
     (tmp_path / "fail").touch()
     with pytest.raises(JobFailedError, match="once"):
-        client.get_job_execution_result().result(100)
+        client.get_job_execution_result().result(DEADLINE_S)
     await_condition(lambda: place.files.exists(f"{job}/failed-calls/job.zip"))
     told = flow("debug", job, "--operator", "counts", "--record", 7)
     assert f"the state of {job}/chk-" in told and "gives     ['7 " in told

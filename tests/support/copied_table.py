@@ -102,7 +102,7 @@ class Copy:
             return condition()
 
         try:
-            await_condition(holds, 60)
+            await_condition(holds)
         except AssertionError as error:
             raise AssertionError(self.differences(self.table.stop()) or "it is late") from error
 

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import psutil
+from deadline import DEADLINE_S
 
 if TYPE_CHECKING:
     from fsspec import AbstractFileSystem
@@ -41,7 +42,7 @@ def run_tool(*arguments: object, **environ: str) -> subprocess.CompletedProcess[
     )
 
 
-def wait_until(condition: Callable[[], T], what: str, timeout: float = 60) -> T:
+def wait_until(condition: Callable[[], T], what: str, timeout: float = DEADLINE_S) -> T:
     """Poll until the condition holds; what it returned then."""
     deadline = time.monotonic() + timeout
     while not (found := condition()):
@@ -216,7 +217,7 @@ class Hadoop:
         return list(found)
 
     def wait_for_state(
-        self, application_id: str, *states: str, timeout: float = 90
+        self, application_id: str, *states: str, timeout: float = DEADLINE_S
     ) -> dict[str, Any]:
         """Wait until an application is in one of these states (none: has ended)."""
 
@@ -264,7 +265,7 @@ class Hadoop:
             headers={"Content-Type": "application/json"},
             method="PUT",
         )
-        urllib.request.urlopen(request, timeout=30).close()
+        urllib.request.urlopen(request, timeout=DEADLINE_S).close()
         self.wait_for_state(application_id)
 
     def staging(self, application_id: str) -> list[str]:
@@ -284,7 +285,7 @@ class Hadoop:
             *map(str, self.conf_dir.parent.glob("data/node*/tmp/flowyarn*")),
         ]
 
-    def clean(self, application_ids: Iterable[str], timeout: float = 15) -> list[str]:
+    def clean(self, application_ids: Iterable[str], timeout: float = DEADLINE_S) -> list[str]:
         """End applications and all that is left of them. Returns: what was left, in words.
 
         NodeManagers hear of an end with their next heartbeats, so this waits a while (s).
@@ -331,7 +332,7 @@ def _told(process: psutil.Process) -> str:
         return f"{process.pid}, which has ended meanwhile"
 
 
-def fetch(url: str, timeout: float = 20) -> dict[str, Any]:
+def fetch(url: str, timeout: float = DEADLINE_S) -> dict[str, Any]:
     """JSON of a URL."""
     request = urllib.request.Request(url, headers={"Accept": "application/json"})
     with urllib.request.urlopen(request, timeout=timeout) as response:

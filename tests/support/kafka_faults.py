@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import psutil
+from deadline import DEADLINE_S
 from kafka_server import KafkaServer
 from processes import await_condition
 from standalone import StandaloneCluster
@@ -144,18 +145,18 @@ class Trial:
             # checkpoint, most after some.
             moment = chance.randrange(4)
             if moment:
-                await_condition(self._runs, 120)
+                await_condition(self._runs)
             if moment > 1:
                 wanted = completed + chance.randint(1, 3)
-                await_condition(lambda wanted=wanted: self._completed() >= wanted, 120)
+                await_condition(lambda wanted=wanted: self._completed() >= wanted)
             time.sleep(chance.uniform(0, 0.5))
             say(f"{number}: {restarts} restarts, {completed} checkpoints: kills a {fault}")
             self._kill(fault, chance)
             if fault != "broker":
                 with suppress(AssertionError):  # who was killed may have been about to end
-                    await_condition(lambda before=restarts: self._restarts() > before, 5)
+                    await_condition(lambda before=restarts: self._restarts() > before)
         self._calm.touch()
-        self._client.get_job_execution_result().result(90)
+        self._client.get_job_execution_result().result(DEADLINE_S)
         self._compare()
 
     def _compare(self) -> None:

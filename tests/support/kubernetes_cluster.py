@@ -9,6 +9,8 @@ import sys
 from dataclasses import dataclass
 from pathlib import Path
 
+from deadline import DEADLINE_S
+
 from flowyarn.kubernetes.pods import is_ready
 
 #: The pods' programs are this machine's; see scripts/kubernetes. Two cores are for many pods.
@@ -26,7 +28,7 @@ OPTIONS = {
 def kubectl(*arguments: str) -> str:
     """What kubectl prints."""
     done = subprocess.run(
-        ["kubectl", *arguments], capture_output=True, text=True, check=False, timeout=120
+        ["kubectl", *arguments], capture_output=True, text=True, check=False, timeout=DEADLINE_S
     )
     assert done.returncode == 0, done.stderr
     return done.stdout

@@ -7,12 +7,13 @@ from collections.abc import Callable
 from typing import Any
 
 import psutil
+from deadline import DEADLINE_S
 
 from flowyarn_engine.taskmanager import zygote_client
 
 
 def await_condition(
-    condition: Callable[[], Any], timeout_s: float = 20, pause_s: float = 0.003
+    condition: Callable[[], Any], timeout_s: float = DEADLINE_S, pause_s: float = 0.003
 ) -> None:
     """Wait until it holds; fail when it does not.
 

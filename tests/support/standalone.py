@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import psutil
+from deadline import DEADLINE_S
 from ports import free_port
 
 from flowyarn.datastream import StreamExecutionEnvironment
@@ -106,7 +107,7 @@ class StandaloneCluster:
         late = []
         for process in self.processes:
             try:
-                process.wait(10)
+                process.wait(DEADLINE_S)
             except subprocess.TimeoutExpired:
                 process.kill()
                 late.append(process.args)

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.formats import table as formats
 from flowyarn.table import connectors
@@ -25,7 +26,7 @@ def loaded_by(code: str) -> set[str]:
         capture_output=True,
         text=True,
         check=True,
-        timeout=60,
+        timeout=DEADLINE_S,
     )
     return set(done.stdout.splitlines()[-1].split())
 
@@ -36,7 +37,7 @@ def test_layers_point_down() -> None:
         capture_output=True,
         text=True,
         cwd=HOME,
-        timeout=100,
+        timeout=DEADLINE_S,
     )
     assert done.returncode == 0, done.stdout
 
@@ -136,7 +137,7 @@ def test_every_script_says_what_it_is_for() -> None:
 @pytest.mark.parametrize("name", ["start-cluster", "stop-cluster", "jobmanager", "taskmanager"])
 def test_scripts_for_clusters_start_nothing_for_help(name: str) -> None:
     command = [HOME / "scripts" / f"{name}.sh", "--help"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=True)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=True)
     assert name.split("-")[0] in done.stdout.lower().replace("stops", "stop")
 
 

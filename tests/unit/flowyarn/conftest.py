@@ -8,6 +8,7 @@ from collections import deque
 from contextlib import nullcontext
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common.job_execution_result import JobExecutionResult
 from flowyarn.common.job_id import JobID
@@ -109,7 +110,7 @@ class SourceDriver:
                 if polled is InputStatus.END_OF_INPUT:
                     return rows
                 if polled is InputStatus.NOTHING_AVAILABLE:
-                    assert context.woken.wait(5)
+                    assert context.woken.wait(DEADLINE_S)
                     context.woken.clear()
                 elif polled is not InputStatus.MORE_AVAILABLE and polled.batch is not None:
                     rows += polled.batch.rows()

@@ -2,6 +2,7 @@ import io
 import threading
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.errors import ClusterError, ClusterUnreachableError
 from flowyarn_engine.checkpoint import remote
@@ -17,7 +18,7 @@ def test_a_call_that_takes_too_long_is_given_up_and_goes_on() -> None:
     with pytest.raises(ClusterUnreachableError, match=r"no answer for 0.001 s about s3://a/b"):
         remote.answer("s3://a/b", call, timeout=0.001)
     allowed.set()
-    assert done.wait(10)
+    assert done.wait(DEADLINE_S)
 
 
 class Full(io.BytesIO):

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn_engine.coordination import host as host_module
 from flowyarn_engine.coordination.host import CANCEL, CoordinatorHosts
@@ -99,7 +100,7 @@ def test_a_cancelled_job_waits_for_commits_but_not_for_ever(
         hosts.start(START, pb.StartCoordinators())
         hosts.draining("job", cancelled=True)()
         assert started[0].told[-1].shutdown.reason == CANCEL and not started[0].stopped
-        reason = await asyncio.wait_for(ended, 5)
+        reason = await asyncio.wait_for(ended, DEADLINE_S)
         hosts.close()
         return reason
 

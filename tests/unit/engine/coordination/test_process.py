@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.errors import ClusterError
 from flowyarn_engine.coordination.process import CoordinatorProcesses, JobCoordinatorHost
@@ -47,7 +48,7 @@ def test_without_descriptors_the_job_hears_of_it(tmp_path: Path) -> None:
     async def check() -> None:
         ended: asyncio.Future[pb.Failure] = asyncio.get_running_loop().create_future()
         host(tmp_path, ended.set_result)
-        reason = await asyncio.wait_for(ended, 10)
+        reason = await asyncio.wait_for(ended, DEADLINE_S)
         assert reason.message.endswith("cannot be started: Too many open files")
 
     asyncio.run(check())

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.datastream.operator_specs import DiscardSpec, OperatorBlob
 from flowyarn.system import cloudpickle_io
@@ -114,7 +115,7 @@ class Host:
     def end(self, drain: bool = True) -> bool:
         """End it; then `said` is complete, without what it says of every start."""
         self.runner.stop(drain)
-        self.thread.join(5)
+        self.thread.join(DEADLINE_S)
         self.said = [one for one in self.said if not one.HasField("coordinators_ready")]
         return self.result[0]
 
@@ -131,7 +132,7 @@ def start(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Host]]:
     yield make
     for host in hosts:
         host.runner.stop(False)
-        host.thread.join(5)
+        host.thread.join(DEADLINE_S)
 
 
 @pytest.fixture
@@ -198,7 +199,7 @@ def test_an_error_fails_the_job_once(host: Host) -> None:
 def test_timers_fire_on_the_runners_thread(host: Host) -> None:
     host.ready(0)
     host.event(b"later")
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + DEADLINE_S
     while len(host.said) < 2 and time.monotonic() < deadline:
         time.sleep(0.001)
     assert host.said[1].operator_event.payload == b"now"
@@ -257,6 +258,6 @@ def test_a_cancelled_job_ends_when_all_is_settled(host: Host) -> None:
     host.runner.deliver(pb.ToSlot(shutdown=pb.Shutdown(reason=CANCEL)))
     host.ready(0)
     host.event(b"settle")
-    host.thread.join(5)
+    host.thread.join(DEADLINE_S)
     assert host.result == [True]
     assert Echo.calls == [("start", None), "cancelled", ("ready", 0, 0), "closed"]

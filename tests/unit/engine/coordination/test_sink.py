@@ -5,6 +5,7 @@ import queue
 import threading
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.connectors.base import Committer, Sink
 from flowyarn.datastream.operator_specs import OperatorBlob, SinkSpec
@@ -28,7 +29,7 @@ class World(Committer):
     def commit(self, committables):
         self.calls.append(list(committables))
         self.asked.set()
-        assert self.gate.wait(5)
+        assert self.gate.wait(DEADLINE_S)
         if "bad" in committables:
             raise ValueError("mine")
         if "panic" in committables:
@@ -98,7 +99,7 @@ class Job:
         settled = []
         self.coordinator.when_settled(lambda: settled.append(True))
         while not settled:
-            self.context.actions.get(timeout=5)()
+            self.context.actions.get(timeout=DEADLINE_S)()
         return self.world.done
 
     def sends(self, subtask, *committables):
@@ -143,7 +144,7 @@ def test_what_the_committer_gives_back_comes_again_before_anything_else(caplog):
     job.world.refuse = 2
     job.world.gate.clear()
     job.coordinator.commit(encoded("a", "b", "c"))
-    assert job.world.asked.wait(5)
+    assert job.world.asked.wait(DEADLINE_S)
     job.coordinator.commit(encoded("d"))
     job.world.gate.set()
     assert job.settle() == ["a", "b", "c", "d"]
@@ -154,7 +155,7 @@ def test_checkpoints_that_wait_are_committed_together():
     job = Job()
     job.world.gate.clear()
     job.coordinator.commit(encoded("a", "a"))
-    assert job.world.asked.wait(5)
+    assert job.world.asked.wait(DEADLINE_S)
     job.coordinator.commit(encoded("b"))
     job.coordinator.commit(encoded("b", "c"))  # a task that has not heard of the last one repeats
     assert len(pickle.loads(job.coordinator.snapshot(4))) == 5
@@ -171,7 +172,7 @@ def test_an_error_fails_the_job_and_nothing_follows():
     job.coordinator.commit(encoded("bad"))
     job.coordinator.commit(encoded("b"))
     while not job.context.failures:
-        job.context.actions.get(timeout=5)()
+        job.context.actions.get(timeout=DEADLINE_S)()
     assert [str(error) for error in job.context.failures] == ["mine"]
     assert "b" not in job.world.done
     left = pickle.loads(job.coordinator.snapshot(1))
@@ -181,7 +182,7 @@ def test_an_error_fails_the_job_and_nothing_follows():
 def test_a_committer_that_panics_fails_the_job():
     job = Job()
     job.coordinator.commit(encoded("panic"))
-    job.context.actions.get(timeout=5)()
+    job.context.actions.get(timeout=DEADLINE_S)()
     assert [str(error) for error in job.context.failures] == ["as Rust does"]
 
 

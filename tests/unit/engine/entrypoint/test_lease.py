@@ -7,6 +7,8 @@ import copy
 import threading
 from typing import Any
 
+from deadline import DEADLINE_S
+
 from flowyarn.common.configuration import Configuration
 from flowyarn.errors import ClusterUnreachableError
 from flowyarn.kubernetes.api import KubernetesError
@@ -80,9 +82,9 @@ def test_who_cannot_renew_leads_no_more_and_is_followed_when_the_lease_has_ended
         first, second = candidate(leases, "a"), candidate(leases, "b")
         assert not await first.win()
         leases.is_away = True
-        await asyncio.wait_for(first.lost.wait(), 10)
+        await asyncio.wait_for(first.lost.wait(), DEADLINE_S)
         leases.is_away = False
-        assert await asyncio.wait_for(second.win(), 10)
+        assert await asyncio.wait_for(second.win(), DEADLINE_S)
         assert not await first.lasts()
         await first.let_go()  # it must not take the other's
         assert await second.lasts()

@@ -5,6 +5,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.errors import ClusterError
@@ -68,7 +69,7 @@ def test_a_client_that_waits_gets_its_result_first(tmp_path: Path) -> None:
         done, _ = await asyncio.wait([run.work], timeout=0.05)
         assert not done and run.kept
         run.job_manager.results.end_fetched(JOB)
-        assert (await asyncio.wait_for(run.work, 2)).status == "FAILED"
+        assert (await asyncio.wait_for(run.work, DEADLINE_S)).status == "FAILED"
         await run.job_manager.close()
 
     asyncio.run(scenario())
@@ -81,7 +82,7 @@ def test_a_client_that_does_not_come_is_not_waited_for(
 
     async def scenario() -> Outcome:
         run = Run(tmp_path, attached=True, slot_timeout="10 ms")
-        outcome = await asyncio.wait_for(run.work, 5)
+        outcome = await asyncio.wait_for(run.work, DEADLINE_S)
         await run.job_manager.close()
         return outcome
 

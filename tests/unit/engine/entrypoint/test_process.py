@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
@@ -58,7 +59,7 @@ def test_an_error_is_told_in_its_own_words(
 def test_a_signal_ends_it_in_order(tmp_path: Path) -> None:
     async def main(configuration: Configuration, stop: asyncio.Event) -> None:
         os.kill(os.getpid(), signal.SIGTERM)
-        await asyncio.wait_for(stop.wait(), 5)
+        await asyncio.wait_for(stop.wait(), DEADLINE_S)
 
     assert process.run_process("jobmanager", main, ["--configDir", str(tmp_path)]) == 0
 
@@ -88,7 +89,7 @@ def test_it_ends_whatever_hangs(tmp_path: Path, when: str) -> None:
         while when == "told" and not ready.exists():
             assert hung.poll() is None
         hung.terminate() if when == "told" else None
-        said = hung.communicate(timeout=30)[1]
+        said = hung.communicate(timeout=DEADLINE_S)[1]
     assert hung.returncode == 1
     assert "threading.py" in said and "in wait" in said, "it says where it hangs"
 

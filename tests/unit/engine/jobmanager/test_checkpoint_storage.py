@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 from msgspec.structs import replace
 
 from flowyarn_engine.checkpoint import metadata
@@ -36,8 +37,6 @@ from flowyarn_engine.jobmanager.storage_messages import (
 )
 from tests.unit.engine.jobmanager.test_job_master import SETTINGS
 
-WAIT_S = 30.0
-
 
 class Storage:
     """A storage that is asked one thing at a time."""
@@ -48,7 +47,7 @@ class Storage:
 
     def ask(self, action: StorageAction) -> StorageAnswer:
         self.storage.carry_out(action)
-        return self.answers.get(timeout=WAIT_S)
+        return self.answers.get(timeout=DEADLINE_S)
 
     def take(self, checkpoint_id: int) -> None:
         """Take a checkpoint."""
@@ -58,7 +57,7 @@ class Storage:
 
     def close(self, keep: bool = False, committed: bool = True) -> None:
         self.storage.carry_out(CloseStorage(keep, committed))
-        self.storage.join(WAIT_S)
+        self.storage.join(DEADLINE_S)
 
 
 @pytest.fixture

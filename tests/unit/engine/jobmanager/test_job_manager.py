@@ -7,6 +7,7 @@ import gc
 from collections.abc import Awaitable, Callable
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.common.job_status import JobStatus
@@ -172,7 +173,7 @@ def test_a_job_runs_to_its_end() -> None:
         assert job_manager.task_managers()[0].slot_pids == (7, 7)
         for task in manager.tasks.values():
             manager.report(task, pb.FINISHED)
-        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), 5)
+        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), DEADLINE_S)
         assert ended.status is JobStatus.FINISHED
         assert ended.end_ms >= ended.start_ms
         assert ended.vertices[0].io.records_in == 20
@@ -191,7 +192,7 @@ def test_a_failure_brings_the_users_traceback() -> None:
         await submit(job_manager, "source*1 -HASH-> sink*1")
         reason = pb.Failure(error_class="ValueError", message="bad", traceback="line 3")
         manager.report(manager.task("sink"), pb.FAILED, reason)
-        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), 5)
+        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), DEADLINE_S)
         assert ended.status is JobStatus.FAILED
         assert ended.root_failure is not None
         assert ended.root_failure.failure.traceback == "line 3"
@@ -206,7 +207,7 @@ def test_a_job_is_cancelled() -> None:
         TaskManager(job_manager)
         await submit(job_manager, "source*1 -HASH-> sink*1")
         await job_manager.cancel(JOB)
-        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), 5)
+        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), DEADLINE_S)
         assert ended.status is JobStatus.CANCELED
         await job_manager.cancel(JOB)
 
@@ -218,7 +219,7 @@ def test_a_lost_task_manager_fails_its_jobs_at_once_and_is_named() -> None:
         manager = TaskManager(job_manager)
         await submit(job_manager, "source*1 -HASH-> sink*1")
         await manager.link.close()
-        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), 5)
+        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), DEADLINE_S)
         assert ended.root_failure is not None
         assert "TaskManager tm0 on host-tm0 was lost" in ended.root_failure.failure.message
         assert job_manager.task_managers() == []
@@ -234,7 +235,7 @@ def test_a_job_that_finds_no_slots_says_how_many_are_free_and_fails() -> None:
         assert (
             "asked for 3 slots, 1 free" in waiting and "flow cluster taskmanager start" in waiting
         )
-        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), 5)
+        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), DEADLINE_S)
         assert ended.root_failure is not None
         assert "asked for 3 slots, 1 free" in ended.root_failure.failure.message
 
@@ -246,7 +247,7 @@ def test_a_job_says_itself_how_long_it_waits_for_slots() -> None:
         job = graph("source*3")
         job.configuration["slot.request.timeout"] = "20 ms"
         await job_manager.submit(job, {})
-        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), 5)
+        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), DEADLINE_S)
         assert ended.root_failure is not None
         assert "waited 0.02 s" in ended.root_failure.failure.detail
 
@@ -307,7 +308,7 @@ def test_a_coordinator_that_fails_fails_the_job() -> None:
         reason = pb.Failure(error_class="KeyError", message="no topic", traceback="line 1")
         failed = pb.CoordinatorFailed(operator_id=vertex_id("source"), reason=reason)
         hosts[0].say(pb.FromSlot(coordinator_failed=failed))
-        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), 5)
+        ended = await asyncio.wait_for(job_manager.wait_ended(JOB), DEADLINE_S)
         assert ended.root_failure is not None
         assert ended.root_failure.failure == reason
         assert hosts[0].messages[-1] == "stop"
@@ -376,7 +377,7 @@ def test_a_task_manager_too_many_is_refused() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         TaskManager(job_manager, slots=2)
         too_many = TaskManager(job_manager, slots=2, name="tm1")
-        await asyncio.wait_for(too_many.serving, 5)
+        await asyncio.wait_for(too_many.serving, DEADLINE_S)
         assert "3 slots at most" in too_many.refused
         assert [view.id for view in job_manager.task_managers()] == ["tm0"]
 
@@ -387,7 +388,7 @@ def test_two_task_managers_of_one_name_do_not_throw_each_other_out() -> None:
     async def test(job_manager: JobManager, hosts: list[Host]) -> None:
         TaskManager(job_manager, pid=1)
         twin = TaskManager(job_manager, pid=2)
-        await asyncio.wait_for(twin.serving, 5)
+        await asyncio.wait_for(twin.serving, DEADLINE_S)
         assert "is there already (process 1 on host-tm0)" in twin.refused
         again = TaskManager(job_manager, pid=1)  # the same one, on a new connection
         await settle()
@@ -404,7 +405,7 @@ def test_closing_suspends_jobs_and_sends_task_managers_away() -> None:
         manager = TaskManager(job_manager)
         await submit(job_manager, "source*1")
         await job_manager.close("enough")
-        await asyncio.wait_for(manager.serving, 5)
+        await asyncio.wait_for(manager.serving, DEADLINE_S)
         assert manager.shut_down == "enough"
         assert job_manager.job_status(JOB) is JobStatus.SUSPENDED
 

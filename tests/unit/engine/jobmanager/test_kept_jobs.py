@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.common.job_status import JobStatus
@@ -161,7 +162,7 @@ def test_what_a_deposed_one_does_counts_no_more(tmp_path: Path) -> None:
         await first.submit(graph("source"), {})
         second, _ = await next_leader(tmp_path)
         await first.cancel(JOB)
-        assert isinstance(await asyncio.wait_for(kept.deposed, 5), NotLeaderError)
+        assert isinstance(await asyncio.wait_for(kept.deposed, DEADLINE_S), NotLeaderError)
         assert (first.job_status(JOB), first.ends.outlives_us(JOB)) == (JobStatus.CANCELED, True)
         with pytest.raises(ClusterError, match="another JobManager has taken over"):
             await first.submit(graph("source", "2" * 32), {})
@@ -194,7 +195,7 @@ def test_a_deposed_one_lets_no_coordinator_clean_up(tmp_path: Path) -> None:
         second, _ = await next_leader(tmp_path, factory)
         await coordinators(2)
         await first.cancel(JOB)
-        await asyncio.wait_for(kept.deposed, 5)
+        await asyncio.wait_for(kept.deposed, DEADLINE_S)
         await leave(first)
         await second.cancel(JOB)
         while len(hosts[1].messages) < 2:

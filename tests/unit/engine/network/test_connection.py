@@ -13,6 +13,7 @@ from typing import Any
 
 import pyarrow as pa
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common import Types
 from flowyarn.errors import FlowyarnError
@@ -77,7 +78,7 @@ class Pair:
         channel = RemoteChannel(number, CREDIT, QUICK, self.arrived.release, self.lost.append)
         key = (7, 3, number)
         self.io.call_soon(partial(self.consumer.request, key, channel))
-        assert self.requested.acquire(timeout=5)
+        assert self.requested.acquire(timeout=DEADLINE_S)
         return self.sinks[key], channel
 
     def on_io(self, action: Callable[[], None]) -> None:
@@ -85,7 +86,7 @@ class Pair:
         done = threading.Event()
         self.io.call_soon(action)
         self.io.call_soon(done.set)
-        assert done.wait(5)
+        assert done.wait(DEADLINE_S)
 
     def close(self) -> None:
         for connection in (self.producer, self.consumer):
@@ -104,7 +105,7 @@ def pair() -> Iterator[Pair]:
 def take(pair: Pair, channel: RemoteChannel, count: int) -> list[Any]:
     elements: list[Any] = []
     while len(elements) < count:
-        assert pair.arrived.acquire(timeout=10), f"{len(elements)} of {count} arrived"
+        assert pair.arrived.acquire(timeout=DEADLINE_S), f"{len(elements)} of {count} arrived"
         element = channel.take()
         if element is not None:
             elements.append(element)
@@ -188,7 +189,7 @@ def test_channels_share_a_connection_but_not_their_credit(pair: Pair) -> None:
     assert refused and full.credit.queued_bytes > 0
     free.send(Outgoing(Watermark(1), shared=False))
     while (element := channel.take() if channel._queue else None) is None:
-        assert pair.arrived.acquire(timeout=5)
+        assert pair.arrived.acquire(timeout=DEADLINE_S)
     assert element == Watermark(1)
 
 
@@ -199,7 +200,7 @@ def test_credit_that_comes_back_unblocks(pair: Pair) -> None:
     assert not sink.send(Outgoing(RecordBatch.from_rows([bytes(10_000)]), shared=False))
     assert not unblocked.is_set()
     take(pair, channel, 1)
-    assert unblocked.wait(5)
+    assert unblocked.wait(DEADLINE_S)
     assert sink.batch_rows == QUICK.batch_rows
     while sink.send(Outgoing(RecordBatch.from_rows([bytes(10_000)]), shared=False)):
         pass
@@ -211,7 +212,7 @@ def test_a_released_channel_tells_its_producer(pair: Pair) -> None:
     released = threading.Event()
     sink.on_released = released.set
     pair.io.call_soon(partial(pair.consumer.release, channel))
-    assert released.wait(5)
+    assert released.wait(DEADLINE_S)
     sink.send(Outgoing(Watermark(1), shared=False))  # on its way already: dropped there
     other, second = pair.channel(2)
     other.send(Outgoing(Watermark(2), shared=False))
@@ -221,7 +222,7 @@ def test_a_released_channel_tells_its_producer(pair: Pair) -> None:
 def test_a_producer_says_why_it_fails(pair: Pair) -> None:
     sink, _ = pair.channel(1)
     sink.fail(FlowyarnError("no", detail="because", hint="try"))
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + DEADLINE_S
     while not pair.lost:
         assert time.monotonic() < deadline
     (error,) = pair.lost
@@ -233,7 +234,7 @@ def test_the_end_of_the_socket_reaches_both_ends(pair: Pair) -> None:
     released = threading.Event()
     sink.on_released = released.set
     pair.on_io(partial(pair.consumer.lost, "it was cut"))
-    assert released.wait(5)
+    assert released.wait(DEADLINE_S)
     assert str(pair.lost[0]).startswith("connection to slot producer (task manager tm) lost")
     assert sorted(pair.ends) == [
         "slot consumer (task manager tm)",
@@ -247,7 +248,7 @@ def test_a_producer_without_credit_is_cut_off(pair: Pair) -> None:
     for _ in range(3):
         sink.credit.grant(CREDIT)  # credit that nobody gave
         sink.send(Outgoing(RecordBatch.from_rows([bytes(CREDIT)]), shared=False))
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + DEADLINE_S
     while not pair.lost:
         assert time.monotonic() < deadline
     assert "more than it had credit for" in str(pair.lost[0])
@@ -265,7 +266,7 @@ def test_a_producer_without_credit_is_cut_off(pair: Pair) -> None:
 def test_frames_that_make_no_sense_end_the_connection(pair: Pair, head: bytes) -> None:
     pair.channel(1)
     pair.on_io(lambda: None if pair.sockets[0].send(head) else None)
-    deadline = time.monotonic() + 5
+    deadline = time.monotonic() + DEADLINE_S
     while not pair.lost:
         assert time.monotonic() < deadline
     assert "lost" in str(pair.lost[0])

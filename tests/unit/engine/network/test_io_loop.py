@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn_engine.network.io_loop import AWAY_S, IoLoop
 
@@ -20,7 +21,7 @@ class Loop:
         """Wait until everything called so far has run."""
         done = threading.Event()
         self.io.call_soon(done.set)
-        assert done.wait(5)
+        assert done.wait(DEADLINE_S)
 
 
 @pytest.fixture
@@ -60,7 +61,7 @@ def test_timers_run_in_order_of_time(loop: Loop) -> None:
         loop.io.call_later(31, done.set)
 
     loop.io.call_soon(begin)
-    assert done.wait(5) and seen == [10, 20, 30]
+    assert done.wait(DEADLINE_S) and seen == [10, 20, 30]
     assert time.monotonic() - begun >= 0.03
 
 
@@ -75,7 +76,7 @@ def test_readers_are_called_while_there_is_something(loop: Loop) -> None:
 
     loop.io.add_reader(read, readable)
     os.write(write, b"ab")
-    assert got.acquire(timeout=5) and got.acquire(timeout=5)
+    assert got.acquire(timeout=DEADLINE_S) and got.acquire(timeout=DEADLINE_S)
     loop.io.remove_reader(read)
     loop.settle()
     os.write(write, b"c")
@@ -92,10 +93,10 @@ def test_reading_and_writing_of_one_file_are_apart(loop: Loop) -> None:
     writable, readable = threading.Event(), threading.Event()
     loop.io.add_reader(one.fileno(), readable.set)
     loop.io.add_writer(one.fileno(), writable.set)
-    assert writable.wait(5) and not readable.is_set()
+    assert writable.wait(DEADLINE_S) and not readable.is_set()
     loop.io.remove_writer(one.fileno())
     two.send(b"x")
-    assert readable.wait(5)
+    assert readable.wait(DEADLINE_S)
     loop.io.remove_reader(one.fileno())
     loop.settle()
     one.close()
@@ -146,7 +147,7 @@ def test_the_main_thread_runs_the_loop_and_the_other_stands_in(loop: Loop) -> No
     main = threading.current_thread().name
     visitor = Visitor(loop)
     os.write(visitor.write, b"x")
-    assert visitor.called.acquire(timeout=5), "the main thread has never been here"
+    assert visitor.called.acquire(timeout=DEADLINE_S), "the main thread has never been here"
     for _ in range(3):
         loop.io.run(0.0)
         os.write(visitor.write, b"x")
@@ -154,7 +155,7 @@ def test_the_main_thread_runs_the_loop_and_the_other_stands_in(loop: Loop) -> No
         assert visitor.called.acquire(blocking=False), "the main thread waits here"
         os.write(visitor.write, b"x")
         begun = time.monotonic()
-        assert visitor.called.acquire(timeout=5), "the main thread is away"
+        assert visitor.called.acquire(timeout=DEADLINE_S), "the main thread is away"
         assert time.monotonic() - begun > AWAY_S / 2
     visitor.close(loop)
     assert visitor.threads == ["test-io"] + [main, "test-io"] * 3
@@ -172,7 +173,7 @@ def test_no_event_is_lost_when_the_main_thread_comes_and_goes(loop: Loop) -> Non
 
     writer = threading.Thread(target=write)
     writer.start()
-    deadline = time.monotonic() + 30
+    deadline = time.monotonic() + DEADLINE_S
     while len(visitor.threads) < count:
         assert time.monotonic() < deadline, f"{len(visitor.threads)} of {count} arrived"
         loop.io.run(0.0 if len(visitor.threads) % 3 else 0.01)

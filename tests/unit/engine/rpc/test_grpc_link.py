@@ -6,6 +6,7 @@ from pathlib import Path
 
 import grpc.aio
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -63,7 +64,7 @@ def test_messages_go_both_ways_and_the_end_is_noticed() -> None:
             tm.send(pb.ToJobManager(heartbeat=beat))
             assert (await anext(received)).heartbeat.sequence == sequence
         await tm.close()
-        assert "closed" in await asyncio.wait_for(job_manager.ended.get(), 5)
+        assert "closed" in await asyncio.wait_for(job_manager.ended.get(), DEADLINE_S)
 
     serve(test)
 
@@ -76,7 +77,7 @@ def test_the_job_manager_hangs_up_after_its_last_word() -> None:
         job_manager.links[0].send(pb.ToTaskManager(shutdown=pb.Shutdown(reason="over")))
         job_manager.links[0].close("enough")
         assert [m.shutdown.reason async for m in tm] == ["over"]
-        assert await asyncio.wait_for(job_manager.ended.get(), 5) == "enough"
+        assert await asyncio.wait_for(job_manager.ended.get(), DEADLINE_S) == "enough"
         await tm.close()
 
     serve(test)
@@ -92,7 +93,7 @@ def test_a_job_manager_that_hangs_is_left() -> None:
         messages = [message async for message in tm]
         assert [message.HasField("registered") for message in messages] == [True]
         assert tm.closed_reason == "the JobManager was silent for 0.02 s (heartbeat.timeout)"
-        assert await asyncio.wait_for(job_manager.ended.get(), 5)
+        assert await asyncio.wait_for(job_manager.ended.get(), DEADLINE_S)
         await tm.close()
 
     serve(test)
@@ -118,7 +119,7 @@ def test_a_blob_proof_ends_with_its_stream() -> None:
         second._blob_proof = first._blob_proof
         assert await second.fetch_blob("big")
         await first.close()
-        await asyncio.wait_for(job_manager.ended.get(), 5)
+        await asyncio.wait_for(job_manager.ended.get(), DEADLINE_S)
         with pytest.raises(AuthenticationError):
             await second.fetch_blob("big")
         await second.close()

@@ -5,6 +5,7 @@ import threading
 import time
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.errors import TaskCancelled
 from flowyarn_engine.taskmanager.cancellation import (
@@ -136,4 +137,4 @@ def test_a_loop_on_another_thread_is_interrupted() -> None:
     assert not ended.is_set(), "it is not cancelled"
     guard.cancelled = True
     guard.interrupt(thread.ident or 0)
-    assert ended.wait(30)
+    assert ended.wait(DEADLINE_S)

@@ -6,6 +6,7 @@ import threading
 from collections.abc import Iterator
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn_engine.taskmanager.output import OutputPump, tagged, to_stderr, to_stdout
 
@@ -20,7 +21,7 @@ def pump() -> Iterator[OutputPump]:
 def drain(pump: OutputPump, *descriptors: int) -> None:
     drained = threading.Event()
     pump.drain(descriptors, drained.set)
-    assert drained.wait(5)
+    assert drained.wait(DEADLINE_S)
 
 
 def test_whole_lines_are_written_when_they_are_there(pump: OutputPump) -> None:

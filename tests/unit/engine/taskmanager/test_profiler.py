@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.records import batch
 from flowyarn_engine.operators.current_task import current
@@ -31,7 +32,7 @@ def working(function: Callable[[threading.Event, threading.Event], None]) -> Ite
 
     thread = threading.Thread(target=run)
     thread.start()
-    assert there.wait(10)
+    assert there.wait(DEADLINE_S)
     try:
         yield
     finally:
@@ -87,7 +88,7 @@ def test_a_function_that_computes_is_told_to() -> None:
 
         usual_s = sys.getswitchinterval()
         profiler.begin(pb.Profile(request_id="7", duration_ms=300), answered)
-        assert done.wait(30)
+        assert done.wait(DEADLINE_S)
     assert sys.getswitchinterval() == usual_s
     [answer] = answers
     mine = [one for one in answer.stacks if one.vertex_id == TASK.vertex_id]

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.datastream import MapFunction
 from flowyarn.datastream.operator_specs import MapSpec, OperatorBlob
@@ -19,7 +20,6 @@ from flowyarn_engine.taskmanager.task_factory import TaskFactory
 from flowyarn_engine.taskmanager.task_loop import TaskLoop
 
 JOB = pb.JobInformation(job_id="job", name="name")
-TIMEOUT_S = 30
 
 
 class Opening(MapFunction):
@@ -141,10 +141,10 @@ def test_a_function_that_waits_holds_up_its_own_pipeline_only(
     """It waits for what a function of the other one does: on one thread that would never end."""
     done, came = threading.Event(), []
     harness.add(
-        "first", 0, [lambda: came.append(done.wait(TIMEOUT_S)), done.set][waiting], "RUNNING"
+        "first", 0, [lambda: came.append(done.wait(DEADLINE_S)), done.set][waiting], "RUNNING"
     )
     harness.add(
-        "second", 1, [lambda: came.append(done.wait(TIMEOUT_S)), done.set][other], "RUNNING"
+        "second", 1, [lambda: came.append(done.wait(DEADLINE_S)), done.set][other], "RUNNING"
     )
     harness.run()
     assert came == [True]
@@ -176,10 +176,10 @@ def test_a_function_that_cannot_be_interrupted_does_not_hold_up_the_end(harness:
 
     def block() -> None:
         called.set()
-        end.wait(TIMEOUT_S)
+        end.wait(DEADLINE_S)
 
     harness.add("blocks", 1, block, "INITIALIZING")
-    harness.add("runs", 0, lambda: called.wait(TIMEOUT_S), "RUNNING")
+    harness.add("runs", 0, lambda: called.wait(DEADLINE_S), "RUNNING")
     harness.deploy.tasks.reverse()
     harness.run()
     assert "CANCELED" not in harness.states["blocks"]

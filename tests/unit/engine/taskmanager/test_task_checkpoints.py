@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common import Types
 from flowyarn.connectors.collection import CollectionSource
@@ -102,7 +103,7 @@ class Played:
         """Write until the last checkpoint is acknowledged."""
         while self.checkpoints.writes:
             if not self.checkpoints.write() and self.checkpoints.writes:
-                assert self.woken.wait(10)
+                assert self.woken.wait(DEADLINE_S)
                 self.woken.clear()
         *_, last = [one for one in self.said if not one.HasField("data_ended")]
         assert last.HasField("checkpoint_acknowledged"), last
@@ -112,7 +113,7 @@ class Played:
         """Write until the checkpoint is declined; why it is."""
         while not self.said:
             if not self.checkpoints.write() and not self.said:
-                assert self.woken.wait(10)
+                assert self.woken.wait(DEADLINE_S)
                 self.woken.clear()
         (said,) = self.said
         assert said.checkpoint_declined.checkpoint_id == 1
@@ -489,7 +490,7 @@ def test_what_is_half_written_is_dropped_with_its_checkpoint(tmp_path: Path) -> 
     played.checkpoints.notify(1, False)
     assert not played.checkpoints.writes
     while not file.ended:
-        assert played.woken.wait(10)
+        assert played.woken.wait(DEADLINE_S)
         played.woken.clear()
     assert list((tmp_path / "chk-1").iterdir()) == []
     assert not played.said
@@ -684,7 +685,7 @@ def test_slow_storage_holds_up_neither_records_nor_memory(
 
     class Slow(LocalFiles):
         def open_new(self, path: str) -> Any:
-            assert goes_on.wait(10)
+            assert goes_on.wait(DEADLINE_S)
             return super().open_new(path)
 
     monkeypatch.setattr(state_file, "files_of", lambda _: Slow())

@@ -3,6 +3,8 @@ import sys
 import threading
 from dataclasses import replace
 
+from deadline import DEADLINE_S
+
 from flowyarn.client import progress
 from flowyarn.client.progress import ProgressLine, progress_text
 from flowyarn.common.job_client import JobProgress, Restart, VertexProgress
@@ -50,7 +52,7 @@ def test_the_line_is_redrawn_and_wiped(monkeypatch):
     job, terminal = Job(at(1000), at(2000)), Terminal()
     line = ProgressLine(job, terminal, width=20)
     for _ in range(3):
-        assert job.asked.acquire(timeout=5)
+        assert job.asked.acquire(timeout=DEADLINE_S)
     line.close()
     wipe = "\r\033[K"
     assert terminal.getvalue() == f"{wipe}{'RUNNING  0/0 tasks  '[:19]}" * 2 + wipe
@@ -63,7 +65,7 @@ def test_what_the_job_prints_on_the_same_terminal_wipes_the_line_first(monkeypat
     monkeypatch.setattr(sys, "stdout", terminal)
     job = Job(at(1000))
     line = ProgressLine(job, terminal, width=80)
-    assert job.asked.acquire(timeout=5)
+    assert job.asked.acquire(timeout=DEADLINE_S)
     while "RUNNING" not in terminal.getvalue():
         pass
     print("result")
@@ -79,7 +81,7 @@ def test_what_is_waited_for_stays_to_be_read_to_its_end(monkeypatch):
     job, terminal = Job(waiting, waiting), Terminal()
     line = ProgressLine(job, terminal, width=20)
     for _ in range(3):
-        assert job.asked.acquire(timeout=5)
+        assert job.asked.acquire(timeout=DEADLINE_S)
     line.close()
     assert terminal.getvalue().count("waiting: no slots; start some\n") == 1
 
@@ -91,7 +93,7 @@ def test_without_a_terminal_only_what_is_waited_for_is_said_once(monkeypatch):
     job, out = Job(at(0), waiting, waiting), io.StringIO()
     line = ProgressLine(job, out)
     for _ in range(4):
-        assert job.asked.acquire(timeout=5)
+        assert job.asked.acquire(timeout=DEADLINE_S)
     line.close()
     assert out.getvalue() == "waiting: no slots\n"
 
@@ -109,7 +111,7 @@ def told_of(monkeypatch, *answers):
     job, out = Job(*answers), io.StringIO()
     line = ProgressLine(job, out)
     for _ in range(len(answers) + 1):
-        assert job.asked.acquire(timeout=5)
+        assert job.asked.acquire(timeout=DEADLINE_S)
     line.close()
     return out.getvalue().splitlines()
 
@@ -181,7 +183,7 @@ def test_a_closed_stream_ends_the_telling(monkeypatch):
     stream = io.StringIO()
     stream.close()
     line = ProgressLine(Job(at(1000)), stream, width=0)
-    line._thread.join(5)
+    line._thread.join(DEADLINE_S)
     assert not line._thread.is_alive()
 
 
@@ -197,6 +199,6 @@ def test_a_job_manager_that_does_not_answer_is_told_once(monkeypatch):
     job, stream = Lost(), io.StringIO()
     line = ProgressLine(job, stream, width=0)
     for _ in range(20):
-        assert job.asked.acquire(timeout=5)
+        assert job.asked.acquire(timeout=DEADLINE_S)
     line.close()
     assert stream.getvalue() == "waiting: the JobManager does not answer\n"

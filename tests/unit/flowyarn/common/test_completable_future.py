@@ -1,6 +1,7 @@
 import threading
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common.completable_future import CancelledFutureError, CompletableFuture
 
@@ -36,7 +37,7 @@ def test_waiting():
         future.result(timeout=0.001)
     thread = threading.Thread(target=future.complete, args=(7,))
     thread.start()
-    assert future.result(timeout=5) == 7
+    assert future.result(timeout=DEADLINE_S) == 7
     thread.join()
 
 

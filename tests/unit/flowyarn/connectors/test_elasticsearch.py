@@ -14,6 +14,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 from processes import await_condition
 
 from flowyarn.common import Row, Types
@@ -169,7 +170,7 @@ class Server:
                 lines = self.rfile.read(int(self.headers["Content-Length"])).splitlines()
                 server.headers, server.path = self.headers, self.path
                 server.bulks.append([json.loads(line) for line in lines])
-                server.may_answer.wait(10)
+                server.may_answer.wait(DEADLINE_S)
                 actions = [one for one in server.bulks[-1] if {"index", "update"} & one.keys()]
                 answer = server.answers.pop(0) if server.answers else 200
                 if isinstance(answer, int) and answer != 200:

@@ -4,6 +4,7 @@ import struct
 import threading
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.connectors.sockets import source as socket_source
 from flowyarn.connectors.sockets.source import SocketTextStreamFunction
@@ -70,11 +71,11 @@ def test_connects_again(server, monkeypatch):
     ctx = Context(wanted=2)
     runner = threading.Thread(target=run, args=(function, ctx))
     runner.start()
-    assert ctx.enough.wait(5)
+    assert ctx.enough.wait(DEADLINE_S)
     function.cancel()
     server.close()
-    runner.join(5)
-    thread.join(5)
+    runner.join(DEADLINE_S)
+    thread.join(DEADLINE_S)
     assert not runner.is_alive()
     assert ctx.rows == ["a", "b"]
 
@@ -85,7 +86,7 @@ def test_a_connection_that_breaks_is_no_end(server):
     def serve():
         connection, _ = server.accept()
         connection.sendall(b"a\nhalf")
-        assert ctx.enough.wait(5)
+        assert ctx.enough.wait(DEADLINE_S)
         # Closed so, it is reset.
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         connection.close()

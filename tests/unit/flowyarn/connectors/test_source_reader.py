@@ -3,6 +3,7 @@
 import threading
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.connectors.base import InputStatus, SplitBatch
 from flowyarn.connectors.source_reader import (
@@ -78,7 +79,7 @@ class Reader(SourceReaderBase):
             if polled is InputStatus.END_OF_INPUT:
                 return None
             if polled is InputStatus.NOTHING_AVAILABLE:
-                assert self.context.woken.wait(5)
+                assert self.context.woken.wait(DEADLINE_S)
                 self.context.woken.clear()
 
 
@@ -165,7 +166,7 @@ def test_a_reader_that_blocks_runs_ahead_a_little():
     assert split.fetched == FETCHED_BLOCKS_MAX + 1
     assert [rows(reader.take()) for _ in range(49)] == [[i] for i in range(1, 50)]
     assert reader.take() is None
-    assert split.closed.wait(5)
+    assert split.closed.wait(DEADLINE_S)
 
 
 def test_a_reader_that_waits_is_closed():
@@ -173,7 +174,7 @@ def test_a_reader_that_waits_is_closed():
     reader = reader_of([[1]], gate=gate)
     assert reader.poll_next(10) is InputStatus.NOTHING_AVAILABLE
     reader.close()
-    assert reader.made["0"].closed.wait(5)
+    assert reader.made["0"].closed.wait(DEADLINE_S)
 
 
 @pytest.mark.parametrize("gate", [None, threading.Semaphore(100)])

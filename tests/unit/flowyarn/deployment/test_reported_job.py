@@ -1,6 +1,7 @@
 import threading
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.client import progress
 from flowyarn.common.completable_future import CompletableFuture
@@ -115,7 +116,7 @@ def test_a_job_whose_records_are_waited_for_tells_of_restarts(monkeypatch, capsy
 
         def collect(self, operator_id):
             for _ in range(2):  # when it is asked again, the first answer was told
-                assert asked.acquire(timeout=5)
+                assert asked.acquire(timeout=DEADLINE_S)
             yield operator_id
 
     assert list(reported(Restarted(), attached=False).collect("a")) == ["a"]

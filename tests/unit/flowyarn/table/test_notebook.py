@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common.completable_future import CompletableFuture
 from flowyarn.common.types import Row, RowKind
@@ -96,7 +97,7 @@ def test_who_stops_a_cell_ends_its_query(monkeypatch: pytest.MonkeyPatch) -> Non
     client = result.get_job_client()
     assert client is not None
     with pytest.raises(JobCancelledError):
-        client.get_job_execution_result().result(10)
+        client.get_job_execution_result().result(DEADLINE_S)
 
 
 def test_a_stream_is_looked_at_from_when_its_job_runs(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,6 +1,7 @@
 import threading
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.datastream.functions import RichSourceFunction, SourceFunction
 from flowyarn.datastream.operator_specs import LegacySourceSpec
@@ -124,7 +125,7 @@ def test_a_function_that_ignores_cancel_is_interrupted(monkeypatch, limit):
     thread = operator._thread
     wait_for(lambda: harness.mailbox.mail)
     harness.chain.close()
-    thread.join(5)
+    thread.join(DEADLINE_S)
     assert not thread.is_alive()
 
 
@@ -178,7 +179,7 @@ class Locked(RichSourceFunction):
         with ctx.get_checkpoint_lock():
             ctx.collect("before")
             self.rests.set()
-            self.goes_on.wait(5)
+            self.goes_on.wait(DEADLINE_S)
             ctx.collect("after")
         ctx.collect("next")
 
@@ -188,7 +189,7 @@ def locked():
     """The harness of a function that has the lock, and is waited for by a barrier."""
     with harness_of(Locked()) as harness:
         function = harness.chain.source.spec.function
-        assert function.rests.wait(5)
+        assert function.rests.wait(DEADLINE_S)
         harness.chain.source.prepare_barrier(CheckpointRequest(1, 0))
         assert harness.chain.suspended and harness.records == ["before"]
         yield harness, function
@@ -222,7 +223,7 @@ def test_closing_does_not_wait_for_a_barrier():
     harness.chain.source.prepare_barrier(CheckpointRequest(1, 0))
     harness.settle()
     harness.chain.close()
-    thread.join(5)
+    thread.join(DEADLINE_S)
     assert not thread.is_alive()
 
 
@@ -238,7 +239,7 @@ def states_after(*works):
     for index, work in enumerate(works):
         with subtask_of(index, len(works), work) as harness:
             if work is not forever:
-                harness.chain.source._thread.join(5)
+                harness.chain.source._thread.join(DEADLINE_S)
             states.append(harness.snapshot()["0" * 32])
     return states
 
@@ -283,10 +284,10 @@ def test_the_lock_is_reentrant_and_waits_only_when_let_go(monkeypatch):
 
     thread = threading.Thread(target=handoff.run, args=(work,))
     thread.start()
-    assert inside.wait(5)
+    assert inside.wait(DEADLINE_S)
     with handoff.lock:
         assert handoff.take()[0] == [1, 2, 3, 4, 5]
-    thread.join(5)
+    thread.join(DEADLINE_S)
     assert handoff.take()[0] == [6] and handoff.done and handoff.error is None
 
 

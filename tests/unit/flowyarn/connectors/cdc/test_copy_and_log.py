@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 from changing_database import MemoryDatabase, Server
+from deadline import DEADLINE_S
 
 from flowyarn.common import RowKind, Types
 from flowyarn.connectors.cdc.database import Startup
@@ -16,7 +17,6 @@ from flowyarn.testing.sources import SourceRun
 
 ROW = Types.ROW_NAMED(["id", "value"], [Types.INT(), Types.INT()])
 GONE = (RowKind.UPDATE_BEFORE, RowKind.DELETE)
-PATIENCE_S = 60
 
 
 def balance(records):
@@ -42,7 +42,7 @@ def test_the_stream_adds_up_to_the_table(seed, exact, monkeypatch):
         run.steps(rng.randrange(1500), lambda _: server.change() if rng.random() < 0.2 else None)
         while server.unseen:
             server.see(min(server.unseen))
-        until_s = time.monotonic() + PATIENCE_S
+        until_s = time.monotonic() + DEADLINE_S
         while balance(run.records) != {row: 1 for row in server.rows.items()}:
             assert time.monotonic() < until_s, "it does not come to its end"
             run.steps(50, fails=False)

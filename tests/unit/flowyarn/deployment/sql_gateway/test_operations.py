@@ -6,6 +6,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common.types import Row
 from flowyarn.deployment.sql_gateway.operations import CANCELED, CLOSED, Operation
@@ -26,7 +27,7 @@ def test_a_statement_that_was_cancelled_in_the_queue_is_not_carried_out() -> Non
     operation = Operation(execute, is_query=False, after=before)
     operation.end(CANCELED)
     before.set()
-    assert operation.carried_out.wait(10), "the next statement may begin"
+    assert operation.carried_out.wait(DEADLINE_S), "the next statement may begin"
     assert not ran.is_set()
     assert operation.status == CANCELED
 
@@ -46,7 +47,7 @@ def test_a_page_that_two_requests_wait_for_is_given_to_both() -> None:
     with ThreadPoolExecutor(2) as threads:
         asked = [threads.submit(operation.page, 0) for _ in range(2)]
         goes_on.set()
-        first, second = (one.result(10) for one in asked)
+        first, second = (one.result(DEADLINE_S) for one in asked)
     assert first is second
     gone_on.set()
 
@@ -68,5 +69,5 @@ def test_who_waits_for_a_statement_hears_that_it_was_cancelled() -> None:
         waits = threads.submit(operation.wait)
         operation.end(CANCELED)
         with pytest.raises(SqlError, match="cancel"):
-            waits.result(10)
+            waits.result(DEADLINE_S)
     never.set()

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.deployment.yarn.skein_client import (
@@ -49,7 +50,7 @@ def _closed_here() -> Iterator[None]:
     yield
     for thread in threading.enumerate():
         if thread.name == "flowyarn-skein":
-            thread.join(10)
+            thread.join(DEADLINE_S)
     gc.collect()
 
 

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.common.job_status import JobStatus
@@ -143,7 +144,7 @@ def test_the_client_follows_the_job_manager(cluster: YarnCluster, job_manager: J
         "status": {"id": "COMPLETED"},
         "job-execution-result": {"application-status": "SUCCEEDED", "net-runtime": 7},
     }
-    assert client.get_job_execution_result().result(10).get_net_runtime() == 7
+    assert client.get_job_execution_result().result(DEADLINE_S).get_net_runtime() == 7
     assert client.options == f"-yid {ID}"
 
 
@@ -167,17 +168,17 @@ def test_a_result_outlives_its_application(cluster: YarnCluster, yarn: Any) -> N
         )
     )
     with pytest.raises(JobFailedError, match="ValueError: bad"):
-        client.get_job_execution_result().result(10)
-    assert client.get_job_status().result(10) is JobStatus.FAILED
+        client.get_job_execution_result().result(DEADLINE_S)
+    assert client.get_job_status().result(DEADLINE_S) is JobStatus.FAILED
 
 
 def test_an_application_that_ended_without_a_result(cluster: YarnCluster, yarn: Any) -> None:
     client = client_of(cluster, "http://127.0.0.1:1")
     ended(yarn)
     with pytest.raises(ClusterError, match=r"has ended \(FAILED\)"):
-        client.get_job_execution_result().result(10)
+        client.get_job_execution_result().result(DEADLINE_S)
     with pytest.raises(ClusterUnreachableError):
-        client.get_job_status().result(10)
+        client.get_job_status().result(DEADLINE_S)
 
 
 def test_an_application_that_yarn_has_forgotten(cluster: YarnCluster, yarn: Any) -> None:
@@ -185,13 +186,13 @@ def test_an_application_that_yarn_has_forgotten(cluster: YarnCluster, yarn: Any)
     client = client_of(cluster, "http://127.0.0.1:1")
     del yarn.answers[f"/apps/{ID}"]
     with pytest.raises(ClusterError, match=f"^YARN knows no {ID}"):
-        client.get_job_execution_result().result(10)
+        client.get_job_execution_result().result(DEADLINE_S)
 
 
 def test_a_job_manager_that_stays_away_is_given_up(cluster: YarnCluster) -> None:
     client = client_of(cluster, "http://127.0.0.1:1")
     with pytest.raises(ClusterUnreachableError, match="was lost while job"):
-        client.get_job_execution_result().result(30)
+        client.get_job_execution_result().result(DEADLINE_S)
 
 
 # ------------------------------------------------------------------------------- coming up

@@ -7,8 +7,10 @@ vanishes beside a call a record.
 
 from __future__ import annotations
 
+import itertools
 import random
 import sys
+import time
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
@@ -37,6 +39,7 @@ from flowyarn.datastream.functions import (
     RuntimeContext,
 )
 from flowyarn.records.values import all_immutable
+from flowyarn.system.clock import SystemClock
 from flowyarn.table import StreamTableEnvironment
 from flowyarn_engine.network import pace
 from flowyarn_engine.operators.functions import function_operator
@@ -45,7 +48,9 @@ from flowyarn_engine.taskmanager import caution
 pytestmark = pytest.mark.integration
 
 FEW, MANY = 50_000, 300_000
-CALLS_PER_RECORD_MAX = 0.01
+#: Work per batch adds up to 0.01 (CSV is read in blocks of 1 MiB), and thread scheduling varies
+#: that by about 0.001. A single call per record adds 1.
+CALLS_PER_RECORD_MAX = 0.02
 
 #: The time a batch may take, and the rows it may have: none is cut for being slow.
 LARGE_BATCHES = {"task.time-slice": "100 s", "task.sub-batch.rows": "100000"}
@@ -89,6 +94,18 @@ def large_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pace, "HELD_S", 100.0)
     monkeypatch.setattr(caution, "FIRST_S", 0.0)
     monkeypatch.setattr(caution, "CREDIT_S_MAX", 0.0)
+
+
+@pytest.fixture(autouse=True)
+def simulated_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Advance the tasks' clocks by one microsecond per reading, independently of real time.
+
+    Metric reports, time slices, buffer timeouts and adaptive batch sizes depend on elapsed time.
+    With real clocks, a slow machine adds calls in proportion to the number of records.
+    """
+    microseconds = itertools.count()
+    monkeypatch.setattr(time, "perf_counter", lambda: next(microseconds) / 1e6)
+    monkeypatch.setattr(SystemClock, "monotonic_ms", lambda self: next(microseconds) / 1e3)
 
 
 def environment(*, reuse_objects: bool = False) -> StreamExecutionEnvironment:

@@ -30,13 +30,15 @@ pytestmark = pytest.mark.integration
 
 NUMBERS, KEYS = 2_000, 10
 PROGRAM = f"""
-import time
+import os, time
 from flowyarn.common import Encoder
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.connectors.file_system import BucketAssigner, FileSink
 
 env = StreamExecutionEnvironment.get_execution_environment()
-numbers = env.generate_sequence(1, {NUMBERS}).map(lambda value: time.sleep(0.001) or str(value))
+release = os.path.abspath("release")
+numbers = env.generate_sequence(1, {NUMBERS})
+numbers = numbers.map(lambda n: time.sleep(0 if os.path.exists(release) else 0.05) or str(n))
 sink = FileSink.for_row_format("out", Encoder.simple_string_encoder())
 sink = sink.with_bucket_assigner(BucketAssigner.base_path_bucket_assigner())
 numbers.sink_to(sink.build())
@@ -56,21 +58,24 @@ def test_a_job_whose_command_is_killed_goes_on_with_the_one_that_is_printed(tmp_
         await_condition(lambda: list(tmp_path.glob("checkpoints/*/chk-*/_metadata")))
         run.kill()
         said = run.communicate(timeout=DEADLINE_S)[1]  # its program tells, and then ends too
+    (tmp_path / "release").touch()
     [line] = re.findall(r"^    flow (run -s .*)$", said, re.MULTILINE)
     subprocess.run([*flow, *shlex.split(line)], cwd=tmp_path, check=True, timeout=DEADLINE_S)
     shown = [int(n) for file in (tmp_path / "out").iterdir() for n in file.read_text().split()]
     assert sorted(shown) == [*range(1, NUMBERS + 1)]
 
 
-def slowly(value: int) -> tuple[int, int]:
-    time.sleep(0.002)
-    return value % KEYS, 1
-
-
 def test_a_machine_that_wakes_up_replaces_no_newer_rows(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     """Its job has ended elsewhere by then."""
+    release = tmp_path / "release"
+
+    def slowly(value: int) -> tuple[int, int]:
+        if not release.exists():
+            time.sleep(0.05)
+        return value % KEYS, 1
+
     heartbeats = "heartbeat.interval: 200 ms\nheartbeat.timeout: 2 s"
     cluster = start_cluster(task_managers=1, slots=1, options=heartbeats)
     path = tmp_path / "totals.db"
@@ -101,6 +106,7 @@ def test_a_machine_that_wakes_up_replaces_no_newer_rows(
         asleep = [manager, zygote, *slots]
         for process in asleep:
             process.suspend()
+        release.touch()
         cluster.start_task_manager()
         result.result(DEADLINE_S)
         expected = [(key, NUMBERS // KEYS) for key in range(KEYS)]

@@ -38,14 +38,22 @@ def kill(cluster: StandaloneCluster, number: int = signal.SIGKILL) -> None:
     cluster.job_manager.wait(DEADLINE_S)
 
 
-def slowly(value: int) -> int:
-    time.sleep(0.001)
-    return value
+def throttled(release: Path) -> Callable[[int], int]:
+    """Return a map function that keeps a job running for over a minute, until `release` exists."""
+
+    def slowly(value: int) -> int:
+        if not release.exists():
+            time.sleep(0.05)
+        return value
+
+    return slowly
 
 
 def counted(env: StreamExecutionEnvironment, out: Path) -> Any:
+    """Start a job that is throttled until the file `release` exists next to `out`."""
     env.enable_checkpointing(100)
-    env.generate_sequence(0, NUMBERS - 1).map(slowly).rebalance().write_as_text(str(out))
+    numbers = env.generate_sequence(0, NUMBERS - 1).map(throttled(out.with_name("release")))
+    numbers.rebalance().write_as_text(str(out))
     return env.execute_async("counted")
 
 
@@ -70,6 +78,7 @@ def test_a_job_goes_on_after_its_job_manager_was_killed_or_stopped(
         seen = completed(client)
         kill(cluster, number)
         cluster.start_job_manager()
+    (tmp_path / "release").touch()
     result.result(DEADLINE_S)
     files = (tmp_path / "out").iterdir()
     assert sorted(int(n) for file in files for n in file.read_text().split()) == [*range(NUMBERS)]
@@ -111,7 +120,9 @@ def test_a_job_in_batch_mode_shows_its_results_once(
     out = tmp_path / "out"
     env = cluster.environment()
     env.set_runtime_mode(RuntimeExecutionMode.BATCH)
-    numbers = env.generate_sequence(0, NUMBERS - 1).map(slowly, output_type=Types.LONG())
+    numbers = env.generate_sequence(0, NUMBERS - 1).map(
+        throttled(tmp_path / "release"), output_type=Types.LONG()
+    )
     sums = numbers.key_by(lambda value: value % 10).reduce(lambda a, b: a + b)
     sink = FileSink.for_row_format(str(out), Encoder.simple_string_encoder()).build()
     sink.__class__ = HaltingSink
@@ -133,6 +144,7 @@ def test_a_job_in_batch_mode_shows_its_results_once(
     await_condition(partial(runs_after, 1))
     kill(cluster)
     cluster.start_job_manager()
+    (tmp_path / "release").touch()
     await_condition(lambda: list(out.rglob("part-*")))
     kill(cluster)
     cluster.start_job_manager()
@@ -145,12 +157,14 @@ def test_a_job_in_batch_mode_shows_its_results_once(
 
 
 PROGRAM = f"""
-import time
+import os, time
 from flowyarn.datastream import StreamExecutionEnvironment
 
 env = StreamExecutionEnvironment.get_execution_environment()
 env.enable_checkpointing(100)
-numbers = env.generate_sequence(1, {NUMBERS}).map(lambda value: time.sleep(0.001) or value)
+release = os.path.abspath("release")
+numbers = env.generate_sequence(1, {NUMBERS})
+numbers = numbers.map(lambda value: time.sleep(0 if os.path.exists(release) else 0.05) or value)
 numbers.write_as_text("out")
 env.execute("followed")
 """
@@ -170,6 +184,7 @@ def test_flow_run_stays_attached_and_says_what_happened(
         await_condition(lambda: list(jobs.glob("*/chk-*/_metadata")))
         kill(cluster)
         cluster.start_job_manager()
+        (tmp_path / "release").touch()
         said = run.communicate(timeout=DEADLINE_S)[1]
     assert run.returncode == 0, said
     assert (tmp_path / "out").read_text().split() == [str(n + 1) for n in range(NUMBERS)]
@@ -185,7 +200,9 @@ def test_results_on_their_way_to_a_client_are_missed(
         task_managers=1, slots=1, options=f"high-availability.storageDir: {tmp_path}/ha"
     )
     env = cluster.environment(1)
-    results = env.generate_sequence(0, NUMBERS).map(slowly).execute_and_collect()
+    results = (
+        env.generate_sequence(0, NUMBERS).map(throttled(tmp_path / "release")).execute_and_collect()
+    )
     next(results)
     kill(cluster)
     cluster.start_job_manager()
@@ -210,7 +227,7 @@ def test_what_is_wrong_with_the_folder_is_said(
         cluster.start_job_manager()
     graph.write_bytes(whole)
     cluster.start_job_manager()
-    assert client.get_job_status().result(DEADLINE_S) is JobStatus.RUNNING
+    await_condition(lambda: client.get_job_status().result(DEADLINE_S) is JobStatus.RUNNING)
 
 
 @pytest.fixture(scope="module")
@@ -285,6 +302,7 @@ def test_one_that_stands_by_takes_over(
     second.send_signal(signal.SIGSTOP)
     await_condition(partial(runs_after, 2))
     second.send_signal(signal.SIGCONT)
+    (tmp_path / "release").touch()
     result.result(DEADLINE_S)
     assert (tmp_path / "out").read_text().split() == [str(n) for n in range(NUMBERS)]
     await_condition(lambda: cluster.output("job_manager").count("this one stands by") == 3)

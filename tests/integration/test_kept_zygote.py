@@ -55,19 +55,23 @@ def test_it_serves_job_after_job_and_is_no_child_between_them() -> None:
     assert zygotes() == [kept]
 
 
-def test_jobs_at_the_same_time_have_one_each() -> None:
+def test_jobs_at_the_same_time_have_one_each(tmp_path: Path) -> None:
     found: list[int] = []
-    together = threading.Barrier(2)
+
+    def meet(_: int) -> int:
+        (tmp_path / str(os.getpid())).touch()
+        while len(list(tmp_path.iterdir())) < 2:
+            time.sleep(0.005)
+        return os.getppid()
 
     def work() -> None:
-        together.wait()
-        found.append(run(lambda _: time.sleep(0.5) or os.getppid()))
+        found.append(run(meet))
 
     threads = [threading.Thread(target=work) for _ in range(2)]
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join()
+        thread.join(DEADLINE_S)
     assert len(set(found)) == 2
     assert run(lambda _: os.getppid()) in zygotes()
 
@@ -123,11 +127,11 @@ PROGRAM = """
         if child == 0:
             other = run()
             os.write(1, f"{kept} {os.getpid()} {other}\\n".encode())
-            time.sleep(60)
+            time.sleep(3600)
     else:
         print(kept, flush=True)
     if "ends" not in sys.argv:
-        time.sleep(60)
+        time.sleep(3600)
 """
 
 

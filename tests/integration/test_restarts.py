@@ -107,7 +107,7 @@ class Tally(MapFunction, CheckpointedFunction):
 
     def map(self, value: int) -> int:
         if not self.fast:
-            time.sleep(0.001)
+            time.sleep(0.01)
             self.fast = (self.folder / "go").exists()
         self.count, self.sum = self.count + 1, self.sum + value
         return value

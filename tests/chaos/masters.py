@@ -64,8 +64,6 @@ class NameNode:
 class ElectedCluster(StandaloneCluster):
     """A cluster with two JobManagers, of which ZooKeeper chooses one."""
 
-    start_s = 90  # a busy machine is not to be taken for a fault of ours
-
     def __init__(self, zookeeper: Service, options: str) -> None:
         self.job_managers: list[Any] = []
         elected = {

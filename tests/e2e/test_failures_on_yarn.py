@@ -142,7 +142,7 @@ def session(hadoop: Hadoop) -> Iterator[Session]:
         hadoop.user(machine="failures"), "-n", "1", "-s", "1",
         "-D", "resourcemanager.taskmanager-timeout=3s",
         "-D", "slot.request.timeout=90s",
-        "-D", "heartbeat.timeout=100s",  # YARN may take its time to look at a container's memory
+        "-D", "heartbeat.timeout=1h",  # YARN may take its time to look at a container's memory
     )  # fmt: skip
     yield started
     started.stop()

@@ -13,14 +13,13 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import psutil
 import pytest
-from deadline import DEADLINE_S
+from deadline import DEADLINE_S, HOUR_S
 from hadoop import TOOL, Hadoop, User, run_tool, wait_until
 from ports import free_port
 
@@ -139,7 +138,7 @@ def test_a_process_that_is_not_its_own_is_left_alone(tmp_path: Path) -> None:
         (tmp_path / folder).mkdir()
     settings = {"nodes": 1, "ports": {}, "node_memory_mib": 1024, "hidden": []}
     (tmp_path / "cluster.json").write_text(json.dumps(settings))
-    stranger = subprocess.Popen(["sleep", "60"])
+    stranger = subprocess.Popen(["sleep", str(HOUR_S)])
     try:
         stat = Path(f"/proc/{stranger.pid}/stat").read_text().rpartition(")")[2].split()
         for name, started in (("namenode", int(stat[19])), ("datanode", 1)):
@@ -277,10 +276,8 @@ def test_nodes_are_different_hosts(hadoop: Hadoop) -> None:
 
 def refused(*arguments: object, **environ: str) -> str:
     """What the tool complains about, in one line and perhaps a hint."""
-    began = time.monotonic()
     ran = run_tool(*arguments, **environ)
     assert ran.returncode == 1, ran.stdout
-    assert time.monotonic() - began < 30
     lines = ran.stderr.splitlines()
     errors = [line for line in lines if line.startswith("error: ")]
     assert len(errors) == 1

@@ -15,12 +15,36 @@ from processes import await_condition
 from flowyarn.cli.main import flow
 from flowyarn.common import Types, WatermarkStrategy
 from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
+from flowyarn.datastream.functions import CheckpointedFunction, FlatMapFunction
 
-pytestmark = [pytest.mark.integration, pytest.mark.alone]
+pytestmark = pytest.mark.integration
 
 PRODUCERS = 4
-#: What a checkpoint may take behind a slow sink, beside the longest call of a user's function (s).
-LIMIT_S = 2.0
+#: The limit for the records ahead of a barrier, in seconds of the sink's sleep time. A slow machine
+#: only lowers their number, because buffer debloating follows the sink's measured throughput.
+BACKLOG_S_MAX = 2.0
+
+
+class Producer(FlatMapFunction, CheckpointedFunction):
+    """Emits its subtask index, and logs the number of its unconsumed records at each barrier."""
+
+    def __init__(self, directory: Path, copies: int) -> None:
+        self.directory, self.copies, self.emitted = directory, copies, 0
+
+    def open(self, runtime_context: Any) -> None:
+        self.subtask = runtime_context.get_index_of_this_subtask()
+
+    def flat_map(self, value: int) -> list[int]:
+        self.emitted += self.copies
+        return [self.subtask] * self.copies
+
+    def initialize_state(self, context: Any) -> None:
+        pass
+
+    def snapshot_state(self, context: Any) -> None:
+        consumed = (self.directory / "taken").read_bytes().count(self.subtask)
+        with (self.directory / f"backlog-{self.subtask}").open("a") as log:
+            print(self.emitted - consumed, file=log)
 
 
 @pytest.mark.parametrize(("rest_s", "rows_of_one"), [(0.001, 1), (0.05, 1), (0.002, 50)])
@@ -37,8 +61,8 @@ def test_a_checkpoint_passes_a_slow_sink(
 
     def slowly(value: int) -> int:
         time.sleep(rest_s)
-        if value % 10 == 0:
-            taken.touch()
+        with taken.open("ab") as log:
+            log.write(bytes([value]))
         return value
 
     env = cluster.environment(PRODUCERS)
@@ -46,7 +70,7 @@ def test_a_checkpoint_passes_a_slow_sink(
     env.configure({"taskmanager.network.memory.buffer-debloat.enabled": "true"})
     source = NumberSequenceSource(0, 1 << 60)
     numbers = env.from_source(source, WatermarkStrategy.no_watermarks(), "Numbers")
-    many = numbers.flat_map(lambda value: [value] * rows_of_one, output_type=Types.LONG())
+    many = numbers.flat_map(Producer(tmp_path, rows_of_one), output_type=Types.LONG())
     slow = many.rebalance().map(slowly, output_type=Types.LONG()).set_parallelism(1)
     slow.filter(lambda value: False).print()
     client = env.execute_async("pressure")
@@ -58,7 +82,9 @@ def test_a_checkpoint_passes_a_slow_sink(
 
     await_condition(lambda: taken.exists() and all_run())
     for _ in range(3):
-        began = time.monotonic()
         client.trigger_savepoint(str(tmp_path / "savepoints")).result(DEADLINE_S)
-        assert time.monotonic() - began < LIMIT_S + rest_s * rows_of_one
     client.cancel().result(DEADLINE_S)
+    logs = [(tmp_path / f"backlog-{index}").read_text().split() for index in range(PRODUCERS)]
+    backlogs = [sum(map(int, counts)) for counts in zip(*logs, strict=True)]
+    assert len(backlogs) == 3
+    assert max(backlogs) < BACKLOG_S_MAX / rest_s + PRODUCERS * rows_of_one

@@ -8,17 +8,17 @@ import re
 import subprocess
 import sys
 import textwrap
-import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import psutil
 import pytest
 from deadline import DEADLINE_S
+from processes import await_condition
 
-pytestmark = [pytest.mark.integration, pytest.mark.alone]
+pytestmark = pytest.mark.integration
 
 
 PROGRAM = """
@@ -48,7 +48,7 @@ class Cluster:
             "taskmanager.numberOfTaskSlots": "2",
             "security.internal.secret-file": str(folder / "secret"),
             "heartbeat.interval": "100 ms",
-            "heartbeat.timeout": "1 s",
+            "heartbeat.timeout": "1 h",
         }
 
     def start(self, module: str, **options: str) -> subprocess.Popen[bytes]:
@@ -70,7 +70,7 @@ class Cluster:
                 stderr=out,
             )
         self.processes.append(process)
-        wait_for(lambda: ready.exists() or process.poll() is not None, DEADLINE_S)
+        await_condition(lambda: ready.exists() or process.poll() is not None)
         return process
 
     def start_job_manager(self) -> subprocess.Popen[bytes]:
@@ -85,7 +85,7 @@ class Cluster:
     def start_task_manager(self, **options: str) -> subprocess.Popen[bytes]:
         before = len(self.get("/taskmanagers")["taskmanagers"])
         process = self.start("task_manager", **options)
-        wait_for(lambda: len(self.get("/taskmanagers")["taskmanagers"]) > before, DEADLINE_S)
+        await_condition(lambda: len(self.get("/taskmanagers")["taskmanagers"]) > before)
         return process
 
     def output(self, process: subprocess.Popen[bytes]) -> str:
@@ -126,7 +126,7 @@ class Cluster:
             tasks = [vertex["status"] for vertex in job["vertices"]]
             return job["state"] == "RUNNING" and set(tasks) == {wait}
 
-        wait_for(there, DEADLINE_S)
+        await_condition(there)
         return job_id
 
     def state(self, job_id: str) -> str:
@@ -150,16 +150,6 @@ class Cluster:
                 process.wait()
 
 
-def wait_for(condition: Callable[[], bool], timeout_s: float) -> float:
-    """Wait until it holds; gives the seconds that it took."""
-    started = time.monotonic()
-    while not condition():
-        took = time.monotonic() - started
-        assert took < timeout_s, f"it did not come to hold within {timeout_s} s"
-        time.sleep(0.005)
-    return time.monotonic() - started
-
-
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     cluster = Cluster(tmp_path)
@@ -174,11 +164,11 @@ def test_a_job_without_slots_waits_and_says_for_what(cluster: Cluster) -> None:
     cluster.start_task_manager()
     job_id = cluster.run(parallelism=3, wait="SCHEDULED")
     cluster.start_task_manager()
-    wait_for(
+    await_condition(
         lambda: {v["status"] for v in cluster.get(f"/jobs/{job_id}")["vertices"]} == {"RUNNING"},
     )
     cluster.cancel(job_id)
-    wait_for(lambda: cluster.state(job_id) == "CANCELED")
+    await_condition(lambda: cluster.state(job_id) == "CANCELED")
 
 
 def test_a_task_manager_that_does_not_know_the_secret_gets_nowhere(cluster: Cluster) -> None:
@@ -198,10 +188,10 @@ def test_a_restarted_job_manager_gets_its_task_managers_back(cluster: Cluster) -
     for path in cluster.folder.glob("flowyarn-*-standalone.json"):
         path.unlink()
     cluster.start_job_manager()
-    wait_for(lambda: len(cluster.get("/taskmanagers")["taskmanagers"]) == 1)
-    wait_for(lambda: not cluster.slots(manager))
+    await_condition(lambda: len(cluster.get("/taskmanagers")["taskmanagers"]) == 1)
+    await_condition(lambda: not cluster.slots(manager))
     assert cluster.get("/jobs")["jobs"] == []
-    assert cluster.get("/overview")["slots-available"] == 2
+    await_condition(lambda: cluster.get("/overview")["slots-available"] == 2)
 
 
 def test_the_job_manager_is_light_and_ends_in_order(cluster: Cluster) -> None:

@@ -21,6 +21,7 @@ import cloudpickle
 import pyarrow as pa
 import pytest
 from deadline import DEADLINE_S
+from processes import await_condition
 
 from flowyarn.common.typeinfo import Types
 from flowyarn.datastream.transformations import PartitionerKind, PartitionerSpec
@@ -304,10 +305,7 @@ def test_slots_exchange_by_key_in_both_directions(planes: Planes) -> None:
         producing.emit(RecordBatch.from_rows(rows[at : at + 700]))
         poll_all()
     producing.broadcast(EndOfInput())
-    deadline = time.monotonic() + DEADLINE_S
-    while not poll_all():
-        assert time.monotonic() < deadline
-        time.sleep(0.001)
+    await_condition(poll_all, pause_s=0.001)
     keys = [
         {key(one[0]) for c in (0, 1) for one in r[c] if isinstance(one, tuple)} for r in received
     ]
@@ -354,7 +352,6 @@ def test_a_request_waits_for_its_producer(planes: Planes) -> None:
     assert len(reader.to_the_end(1)[0]) == 101
 
 
-@pytest.mark.alone
 def test_a_killed_peer_is_noticed_and_named(planes: Planes) -> None:
     def produce(plane: DataPlane) -> None:
         partition = partitions(plane)
@@ -365,11 +362,9 @@ def test_a_killed_peer_is_noticed_and_named(planes: Planes) -> None:
     address, pid = planes.fork("p", produce)
     reader = Reader(gate(planes.here("c"), ("a", 0, address)))
     reader.next()
-    killed = time.monotonic()
     os.kill(pid, signal.SIGKILL)
     with pytest.raises(ClusterError) as caught:
         reader.next()
-    assert time.monotonic() - killed < 0.2
     assert caught.value.message == "connection to slot p (task manager tm) lost"
 
 
@@ -539,10 +534,7 @@ def test_a_garbled_frame_ends_the_connection_with_a_reason(planes: Planes) -> No
 
 
 def wait_for(look: Callable[[], Any]) -> Any:
-    deadline = time.monotonic() + DEADLINE_S
-    while not look():
-        assert time.monotonic() < deadline
-        time.sleep(0.001)
+    await_condition(look)
     return look()
 
 

@@ -165,16 +165,25 @@ def latest(readings: DataStream) -> DataStream:
     return windows.reduce(lambda a, b: max(a, b))
 
 
-def finding_everywhere(job: Job) -> dict[str, Any]:
-    """What is wrong with a job, once REST, the overview and the command line say it."""
-    await_condition(lambda: job()["diagnosis"])
-    [found] = job()["diagnosis"]
-    # Figures in it change from one look to the next.
-    begin = re.split(r"\d", found["sentence"])[0]
-    await_condition(
-        lambda: all(begin in report and found["advice"] in report for report in job.reports())
-    )
-    return dict(found)
+def finding_everywhere(job: Job, pattern: str = "") -> dict[str, Any]:
+    """Return the job's only finding once the REST API, the overview and the CLI report it.
+
+    Args:
+        pattern: A regular expression that the finding's sentence must match. The sentence can
+            change while the job's metrics settle.
+    """
+    findings: list[dict[str, Any]] = []
+
+    def is_reported() -> bool:
+        findings[:] = job()["diagnosis"]
+        if len(findings) != 1 or not re.match(pattern, findings[0]["sentence"]):
+            return False
+        # The numbers in the sentence change between requests.
+        prefix, advice = re.split(r"\d", findings[0]["sentence"])[0], findings[0]["advice"]
+        return all(prefix in report and advice in report for report in job.reports())
+
+    await_condition(is_reported, pause_s=0.05)
+    return findings[0]
 
 
 def stay_healthy(*jobs: Job) -> None:
@@ -190,7 +199,7 @@ def stay_healthy(*jobs: Job) -> None:
         assert [job()["diagnosis"] for job in jobs] == [[] for _ in jobs]
         return time.monotonic() > until_s
 
-    await_condition(have_run_long)
+    await_condition(have_run_long, pause_s=0.05)
 
 
 def discard(stream: DataStream) -> None:
@@ -204,29 +213,24 @@ def test_windows_that_wait_for_a_silent_source(start: Any, count: int) -> None:
     south = env.add_source(Readings("south", count), "south")
     both = [one.assign_timestamps_and_watermarks(IN_TIME) for one in (north, south)]
     discard(latest(both[0].union(both[1])))
-    found = finding_everywhere(start(env))
-    assert found["rule"] == "event-time"
-    assert "it waits for Source: south" in found["sentence"]
-    assert found["sentence"].endswith(", which gives no records")
+    sentence = ".*it waits for Source: south.*, which gives no records$"
+    assert finding_everywhere(start(env), sentence)["rule"] == "event-time"
 
 
-@pytest.mark.alone  # on a busy host every subtask is busy
 def test_a_key_that_has_nearly_all_records(start: Any) -> None:
     def score(click: Any) -> Any:
-        time.sleep(0.005)
+        # Only the hot key is slow, so that its subtask is the busiest on a loaded machine too.
+        if click[0] == "/home":
+            time.sleep(0.005)
         return click
 
     env = environment(3)
     clicks = env.add_source(Clicks(), "clicks").key_by(lambda click: click[0])
     discard(clicks.map(score).name("score"))
-    job = start(env)
-    skew = re.compile("score .*: subtask ./3 is .* of the records: most have one key, or few$")
-    # The first seconds may not show it yet.
-    await_condition(lambda: any(skew.match(one["sentence"]) for one in job()["diagnosis"]))
-    assert finding_everywhere(job)["rule"] == "bottleneck"
+    skew = "score .*: subtask ./3 is .* of the records: most have one key, or few$"
+    assert finding_everywhere(start(env), skew)["rule"] == "bottleneck"
 
 
-@pytest.mark.alone
 def test_a_slow_sink(start: Any) -> None:
     class Database(SinkFunction):
         def invoke(self, value: Any, context: Any) -> None:
@@ -235,10 +239,8 @@ def test_a_slow_sink(start: Any) -> None:
     env = environment()
     invoices = env.add_source(Clicks(), "invoices").map(lambda invoice: invoice)
     invoices.rebalance().add_sink(Database()).name("to database")
-    found = finding_everywhere(start(env))
-    assert found["rule"] == "bottleneck"
     sentence = "Sink: to database holds up .*: subtask 1/1 is .*% busy, mostly with waiting"
-    assert re.match(sentence, found["sentence"])
+    assert finding_everywhere(start(env), sentence)["rule"] == "bottleneck"
 
 
 @pytest.mark.parametrize("window", ["TUMBLE", "HOP", "SESSION"])

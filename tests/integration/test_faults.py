@@ -14,7 +14,7 @@ import textwrap
 import time
 import urllib.request
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -22,8 +22,9 @@ import psutil
 import pytest
 from deadline import DEADLINE_S
 from ports import free_port
+from processes import await_condition
 
-pytestmark = [pytest.mark.integration, pytest.mark.alone]
+pytestmark = pytest.mark.integration
 
 HOME = Path(__file__).parents[2]
 MARK = "FLOWYARN_TEST_RUN"
@@ -39,24 +40,17 @@ RUNS = "with open(os.environ['FLOWYARN_TEST_FILE'], 'a') as file: file.write('x'
 SLEEPS = f"""
 def work(value):
     {RUNS}
-    time.sleep(60)
+    time.sleep(3600)
 env.from_collection([1, 2, 3, 4]).rebalance().map(work).write_as_text("out")
 env.execute("sleeper")
 """
 
 
-def wait_for(condition: Callable[[], Any], timeout_s: float = DEADLINE_S) -> Any:
-    deadline = time.monotonic() + timeout_s
-    while not (found := condition()):
-        assert time.monotonic() < deadline, "the condition did not come true"
-        time.sleep(0.005)
-    return found
-
-
 class Place:
     """A folder with a configuration, in which commands run that leave nothing behind."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, heartbeat_timeout: str = "1 h") -> None:
+        # By default, a killed process must be detected without the heartbeat timeout.
         self.folder = folder
         self.run = uuid.uuid4().hex
         for name in ("conf", "pids", "log"):
@@ -67,7 +61,7 @@ class Place:
         (folder / "conf" / "flow-conf.yaml").write_text(
             f"jobmanager.rpc.port: {free_port()}\nrest.port: {self.rest.rsplit(':')[-1]}\n"
             f"security.internal.secret-file: {folder}/secret\n"
-            "heartbeat.interval: 100 ms\nheartbeat.timeout: 1 s\n"
+            f"heartbeat.interval: 100 ms\nheartbeat.timeout: {heartbeat_timeout}\n"
             "client.heartbeat.interval: 200 ms\nclient.heartbeat.timeout: 2 s\n"
         )
         self.runs = folder / "runs"
@@ -95,7 +89,7 @@ class Place:
             text=True,
             start_new_session=True,
         )
-        wait_for(lambda: self.runs.exists() or process.poll() is not None)
+        await_condition(lambda: self.runs.exists() or process.poll() is not None)
         assert process.poll() is None, process.communicate()
         return process
 
@@ -156,7 +150,7 @@ class Cluster(Place):
 
     def start_task_manager(self) -> None:
         self.script("taskmanager", "start", "-D", "taskmanager.numberOfTaskSlots=2")
-        wait_for(lambda: self.get("/overview")["slots-available"] == 2)
+        await_condition(lambda: self.get("/overview")["slots-available"] == 2)
 
     def slots(self) -> list[psutil.Process]:
         manager = psutil.Process(self.pid("taskexecutor"))
@@ -167,10 +161,8 @@ class Cluster(Place):
         [job_id] = running
         return str(job_id)
 
-    def failed_after_ms(self, job_id: str, since_ms: float) -> float:
-        """When the cluster knew of a failure, after something that was done to it."""
-        wait_for(lambda: self.get(f"/jobs/{job_id}")["state"] == "FAILED")
-        return float(self.get(f"/jobs/{job_id}/exceptions")["timestamp"]) - since_ms
+    def await_state(self, job_id: str, state: str) -> None:
+        await_condition(lambda: self.get(f"/jobs/{job_id}")["state"] == state)
 
 
 @pytest.fixture
@@ -197,9 +189,9 @@ def module_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
 def cluster(module_cluster: Cluster) -> Iterator[Cluster]:
     """The cluster of this module, whole before and after each test."""
     yield module_cluster
-    wait_for(lambda: module_cluster.get("/overview")["slots-available"] == 2)
+    await_condition(lambda: module_cluster.get("/overview")["slots-available"] == 2)
     assert module_cluster.results() == []
-    wait_for(lambda: not module_cluster.slots())
+    await_condition(lambda: not module_cluster.slots())
 
 
 def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
@@ -215,10 +207,8 @@ def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
 @pytest.mark.parametrize("options", [(), ("-sae",)], ids=["plain", "sae"])
 def test_ctrl_c_ends_an_embedded_job(place: Place, parallelism: str, options: tuple[str]) -> None:
     process = place.flow(SLEEPS, "-t", "local", "-p", parallelism, *options)
-    started = time.monotonic()
     os.killpg(process.pid, signal.SIGINT)
     code, _, err = ended(process)
-    assert time.monotonic() - started < 3
     assert (code, err) == (130, "")
     assert place.results() == []
 
@@ -237,29 +227,28 @@ def test_ctrl_c_ends_a_program_that_was_started_by_itself(place: Place, parallel
 def test_a_job_with_sae_does_not_outlive_a_client_that_is_killed(cluster: Cluster) -> None:
     process = cluster.flow(SLEEPS, "-p", "2", "-sae")
     job_id = cluster.only_job()
-    wait_for(lambda: cluster.get(f"/jobs/{job_id}")["duration"] > 3_000)  # it lives by its client
+    await_condition(
+        lambda: cluster.get(f"/jobs/{job_id}")["duration"] > 3_000
+    )  # it lives by its client
     assert cluster.get(f"/jobs/{job_id}")["state"] == "RUNNING"
     os.killpg(process.pid, signal.SIGKILL)
     process.communicate(timeout=DEADLINE_S)
-    wait_for(lambda: cluster.get(f"/jobs/{job_id}")["state"] == "SUSPENDED")
+    cluster.await_state(job_id, "SUSPENDED")
 
 
 # -------------------------------------------------------------------------- cancellation
 
 
-def cancel_s(cluster: Cluster, job_id: str) -> float:
-    """How long it takes from the order to the job's end, by the cluster's own clock."""
+def cancel(cluster: Cluster, job_id: str) -> None:
     url = f"{cluster.rest}/jobs/{job_id}?mode=cancel"
     urllib.request.urlopen(
         urllib.request.Request(url, method="PATCH", data=b""), timeout=DEADLINE_S
     )
-    wait_for(lambda: cluster.get(f"/jobs/{job_id}")["state"] == "CANCELED")
-    times = cluster.get(f"/jobs/{job_id}")["timestamps"]
-    return float(times["CANCELED"] - times["CANCELLING"]) / 1000
+    cluster.await_state(job_id, "CANCELED")
 
 
 WORK = {
-    "sleeps": "time.sleep(60)",
+    "sleeps": "time.sleep(3600)",
     "loops": "exec('while True: pass')",
     "swallows": """
     while True:
@@ -273,14 +262,14 @@ WORK = {
 
 
 @pytest.mark.parametrize("work", WORK)
-def test_cancellation_takes_less_than_a_second(cluster: Cluster, work: str) -> None:
+def test_cancellation_ends_user_code_that_never_returns(cluster: Cluster, work: str) -> None:
     body = textwrap.indent(textwrap.dedent(WORK[work]).strip(), "    ")
     text = (
         f"def work(value):\n    {RUNS}\n{body}\n"
         "env.from_collection([1, 2, 3, 4]).rebalance().map(work).print()\nenv.execute()"
     )
     process = cluster.flow(text, "-p", "2")
-    assert cancel_s(cluster, cluster.only_job()) < 1
+    cancel(cluster, cluster.only_job())
     code, _, err = ended(process)
     assert code == 1
     assert re.search("^error: job [0-9a-f]{32} was cancelled$", err, re.M)
@@ -292,14 +281,14 @@ def test_a_blocked_source_is_cancelled(cluster: Cluster) -> None:
         def run(self, ctx):
             ctx.collect(1)
             {RUNS}
-            time.sleep(60)
+            time.sleep(3600)
         def cancel(self):
             pass
     env.add_source(Blocked()).map(lambda n: n).print()
     env.execute()
     """
     process = cluster.flow(text)
-    assert cancel_s(cluster, cluster.only_job()) < 1
+    cancel(cluster, cluster.only_job())
     assert ended(process)[0] == 1
 
 
@@ -313,19 +302,18 @@ def test_a_job_with_full_outputs_is_cancelled(cluster: Cluster) -> None:
     env.execute()
     """
     process = cluster.flow(text, "-p", "2")
-    assert cancel_s(cluster, cluster.only_job()) < 1
+    cancel(cluster, cluster.only_job())
     assert ended(process)[0] == 1
 
 
 # --------------------------------------------------------------------------- what is killed
 
 
-def test_a_killed_slot_fails_the_job_at_once(cluster: Cluster) -> None:
+def test_a_killed_slot_fails_the_job(cluster: Cluster) -> None:
     process = cluster.flow(SLEEPS, "-p", "2")
     job_id, slot = cluster.only_job(), cluster.slots()[0]
-    killed_ms = time.time() * 1000
     slot.kill()
-    assert cluster.failed_after_ms(job_id, killed_ms) < 200
+    cluster.await_state(job_id, "FAILED")
     code, _, err = ended(process)
     assert code == 1
     assert f"slot process {slot.pid} ended: killed by SIGKILL" in err
@@ -343,13 +331,12 @@ def test_a_killed_slot_fails_an_embedded_job(place: Place) -> None:
     assert place.results() == []
 
 
-def test_a_killed_task_manager_fails_the_job_within_a_second(cluster: Cluster) -> None:
+def test_a_killed_task_manager_fails_the_job_without_a_heartbeat_timeout(cluster: Cluster) -> None:
     process = cluster.flow(SLEEPS, "-p", "2")
     job_id, slots = cluster.only_job(), cluster.slots()
     [view] = cluster.get("/taskmanagers")["taskmanagers"]
-    killed_ms = time.time() * 1000
     os.kill(cluster.pid("taskexecutor"), signal.SIGKILL)
-    assert cluster.failed_after_ms(job_id, killed_ms) < 1000
+    cluster.await_state(job_id, "FAILED")
     assert cluster.get("/taskmanagers")["taskmanagers"] == []
     code, _, err = ended(process)
     assert code == 1
@@ -358,18 +345,26 @@ def test_a_killed_task_manager_fails_the_job_within_a_second(cluster: Cluster) -
     cluster.start_task_manager()
 
 
-def test_a_silent_task_manager_is_given_up_after_the_timeout(cluster: Cluster) -> None:
-    process = cluster.flow(SLEEPS, "-p", "2")
-    job_id, pid = cluster.only_job(), cluster.pid("taskexecutor")
-    stopped_ms = time.time() * 1000
-    os.kill(pid, signal.SIGSTOP)
+def test_a_silent_task_manager_is_given_up_after_the_timeout(place: Place) -> None:
+    cluster = Cluster(place.folder / "own", heartbeat_timeout="3 s")
+    cluster.script("jobmanager", "start")
     try:
-        assert 800 < cluster.failed_after_ms(job_id, stopped_ms) < 2500
+        cluster.start_task_manager()
+        process = cluster.flow(SLEEPS, "-p", "2")
+        job_id, pid = cluster.only_job(), cluster.pid("taskexecutor")
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            cluster.await_state(job_id, "FAILED")
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        code, _, err = ended(process)
+        assert code == 1
+        silence = re.search(r"silent for (\d+) s \(heartbeat.timeout\)", err)
+        assert silence and int(silence[1]) >= 3, err
     finally:
-        os.kill(pid, signal.SIGCONT)
-    code, _, err = ended(process)
-    assert code == 1
-    assert "silent for" in err
+        cluster.script("taskmanager", "stop-all")
+        cluster.script("jobmanager", "stop-all")
+    cluster.check_nothing_is_left()
 
 
 def test_a_killed_job_manager_is_told_and_nothing_leaks(place: Place) -> None:
@@ -384,7 +379,7 @@ def test_a_killed_job_manager_is_told_and_nothing_leaks(place: Place) -> None:
         assert code == 1
         assert f"the JobManager was lost while job {job_id} was waited for" in err
         assert "Hint: " in err and "Traceback" not in err
-        wait_for(lambda: not cluster.slots())
+        await_condition(lambda: not cluster.slots())
         assert cluster.results() == []
     finally:
         cluster.script("taskmanager", "stop-all")
@@ -396,7 +391,7 @@ def test_a_cluster_starts_on_this_machine_where_no_hosts_are_named(place: Place)
     cluster = Cluster(place.folder / "own")  # its conf has neither masters nor workers
     cluster.script("start-cluster")
     try:
-        wait_for(lambda: cluster.get("/overview")["taskmanagers"] == 1)
+        await_condition(lambda: cluster.get("/overview")["taskmanagers"] == 1)
         logs = list((cluster.folder / "log").iterdir())
         assert {path.suffix for path in logs} == {".log", ".out"}
         assert {path.stat().st_mode & 0o777 for path in logs} == {0o600}

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from deadline import DEADLINE_S
 from ports import free_port
+from processes import await_condition
 
 pytestmark = pytest.mark.integration
 
@@ -252,10 +253,7 @@ def states(flow: Flow) -> dict[str, str]:
 
 
 def wait_for_state(flow: Flow, job_id: str, state: str) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while states(flow)[job_id] != state:
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+    await_condition(lambda: states(flow)[job_id] == state, pause_s=0.05)
 
 
 @pytest.mark.parametrize("command", [[*FLOW, "run"], [sys.executable]])

@@ -7,11 +7,11 @@ import pty
 import shutil
 import signal
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
 from deadline import DEADLINE_S
+from processes import await_condition
 
 pytestmark = pytest.mark.integration
 
@@ -84,7 +84,4 @@ def test_ctrl_c_leaves_nothing_behind(checkout: Path) -> None:
     assert script.wait(DEADLINE_S) == 130
     os.close(terminal)
     pip = Path("/proc", (checkout / "pip.pid").read_text().strip())
-    deadline = time.monotonic() + DEADLINE_S
-    while pip.exists():
-        assert time.monotonic() < deadline, "pip goes on"
-        time.sleep(0.02)
+    await_condition(lambda: not pip.exists())

@@ -6,13 +6,13 @@ import os
 import subprocess
 import sys
 import tarfile
-import time
 import zipfile
 from pathlib import Path
 from typing import Any
 
 import pytest
 from deadline import DEADLINE_S
+from processes import await_condition
 
 pytestmark = pytest.mark.integration
 
@@ -166,7 +166,4 @@ def test_no_environment_is_left(flow: Flow) -> None:
     body = "return os.path.realpath('data')"
     folder = Path(found(flow.run(body, "-pyarch", "a.zip#data")))
     assert folder.parts[-1] == "data"
-    deadline = time.monotonic() + DEADLINE_S
-    while folder.exists():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
+    await_condition(lambda: not folder.exists())

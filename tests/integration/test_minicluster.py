@@ -17,15 +17,15 @@ from typing import Any
 
 import psutil
 import pytest
-from deadline import DEADLINE_S
-from processes import children
+from deadline import DEADLINE_S, HOUR_S
+from processes import await_condition, children
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.errors import JobCancelledError, JobFailedError
 from flowyarn_engine.entrypoint.minicluster import MiniCluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.alone]
+pytestmark = pytest.mark.integration
 
 LINES = ["to be or not to be", "that is the question", "whether tis nobler"] * 7
 
@@ -188,10 +188,9 @@ def test_collect_gives_the_records_to_the_program() -> None:
 @pytest.mark.parametrize("parallelism", [1, 2])
 def test_execute_async_and_cancel(parallelism: int) -> None:
     env = environment(parallelism)
-    env.from_collection([1, 2, 3]).map(lambda n: time.sleep(60) or n).print()
+    env.from_collection([1, 2, 3]).map(lambda n: time.sleep(HOUR_S) or n).print()
     client = env.execute_async("sleeper")
-    while client.get_job_status().result() is not JobStatus.RUNNING:
-        time.sleep(0.005)
+    await_condition(lambda: client.get_job_status().result() is JobStatus.RUNNING)
     assert client.progress().status is JobStatus.RUNNING
     client.cancel().result()
     with pytest.raises(JobCancelledError):
@@ -234,9 +233,11 @@ def test_ctrl_c_ends_the_job_and_leaves_nothing(parallelism: str) -> None:
         from flowyarn.datastream import StreamExecutionEnvironment
         env = StreamExecutionEnvironment.get_execution_environment()
         env.set_parallelism(int(sys.argv[1]))
-        stream = env.from_collection([1, 2])
-        stream.map(lambda n: print("runs", flush=True) or time.sleep(60)).print()
-        threading.Timer(1.0, lambda: os.kill(os.getpid(), signal.SIGINT)).start()
+        program = os.getpid()
+        def interrupt(n):
+            os.kill(program, signal.SIGINT)
+            time.sleep(3600)
+        env.from_collection([1]).map(interrupt).print()
         try:
             env.execute()
         except KeyboardInterrupt:
@@ -264,7 +265,7 @@ def test_a_killed_program_takes_its_processes_with_it() -> None:
         from flowyarn.datastream import StreamExecutionEnvironment
         env = StreamExecutionEnvironment.get_execution_environment()
         env.set_parallelism(2)
-        env.from_collection([1, 2]).map(lambda n: print("runs") or time.sleep(60)).print()
+        env.from_collection([1, 2]).map(lambda n: print("runs") or time.sleep(3600)).print()
         env.execute()
     """
     folder = Path(f"/tmp/fy-{os.getpid()}")  # short: sockets have their paths below it
@@ -277,15 +278,13 @@ def test_a_killed_program_takes_its_processes_with_it() -> None:
         env=environ,
     ) as process:
         assert process.stdout is not None and "runs" in process.stdout.readline()
-        family = psutil.Process(process.pid).children(recursive=True)
-        assert len(family) >= 3  # a zygote and two slots
+        program_process = psutil.Process(process.pid)
+        # A zygote and two slots.
+        await_condition(lambda: len(program_process.children(recursive=True)) >= 3)
+        family = program_process.children(recursive=True)
         process.kill()
-    deadline = time.monotonic() + DEADLINE_S
-    while any(is_alive(one) for one in family) and time.monotonic() < deadline:
-        time.sleep(0.005)
-    assert [one for one in family if is_alive(one)] == []
-    while any(folder.iterdir()) and time.monotonic() < deadline:
-        time.sleep(0.005)
+    await_condition(lambda: not any(map(is_alive, family)))
+    await_condition(lambda: not any(folder.iterdir()))
     folder.rmdir()
 
 

@@ -27,7 +27,11 @@ from nbclient import NotebookClient
 
 cells = [nbformat.v4.new_code_cell(source) for source in json.load(sys.stdin)]
 notebook = nbformat.v4.new_notebook(cells=cells)
-NotebookClient(notebook, timeout=8, interrupt_on_timeout=True, allow_errors=True).execute()
+# Only the unbounded query is meant to be interrupted.
+timeout = lambda cell: 8 if "GROUP BY" in cell.source else None
+NotebookClient(
+    notebook, timeout_func=timeout, interrupt_on_timeout=True, allow_errors=True
+).execute()
 print(json.dumps([cell.outputs for cell in cells]))
 """
 

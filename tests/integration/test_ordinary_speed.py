@@ -11,7 +11,7 @@ import pytest
 HOME = Path(__file__).parents[2]
 
 
-@pytest.mark.alone
+@pytest.mark.extended
 def test_no_job_has_become_slower_by_half() -> None:
     command = [sys.executable, str(HOME / "benchmarks" / "ordinary.py"), "--guard"]
     done = subprocess.run(

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from deadline import DEADLINE_S
+from deadline import DEADLINE_S, HOUR_S
 from processes import await_condition
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
@@ -104,9 +104,7 @@ def ask(port: int, path: str = "/") -> bytes:
 )
 def test_who_says_half_of_it_is_hung_up_on(port: int, sent: bytes) -> None:
     with connect(port, sent) as connection:
-        begun = time.monotonic()
         assert rest_of(connection).count(b"hello") == sent.count(b"\r\n\r\nGET")
-        assert time.monotonic() - begun < 10
 
 
 def test_a_trickle_does_not_keep_a_connection_open(port: int) -> None:
@@ -140,7 +138,10 @@ def test_a_body_that_comes_slowly_is_read(port: int) -> None:
         assert rest_of(connection).endswith(b"\r\n\r\n10")
 
 
-def test_strangers_who_hold_connections_keep_nobody_out(port: int) -> None:
+def test_strangers_who_hold_connections_keep_nobody_out(
+    port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(listener, "HEAD_TIMEOUT_S", HOUR_S)
     held = [connect(port, b"GET") for _ in range(50)]
     try:
         assert ask(port).endswith(b"hello")
@@ -151,7 +152,8 @@ def test_strangers_who_hold_connections_keep_nobody_out(port: int) -> None:
 
 def test_who_does_not_read_the_answer_is_hung_up_on(port: int) -> None:
     with connect(port, b"GET /large HTTP/1.1\r\nHost: x\r\n\r\n") as connection:
-        time.sleep(3)  # the sockets' buffers hold a part of it only
+        # The response does not fit into the socket buffers.
+        await_condition(lambda: not _is_open(connection), pause_s=0.05)
         assert len(rest_of(connection)) < len(LARGE)
 
 
@@ -209,7 +211,7 @@ def test_who_never_begins_with_tls_keeps_nobody_out(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(listener, "HANDSHAKES_MAX", 4)
     secret = b"s" * 32
     with running(monkeypatch, certificates_of(secret).server_context()) as port:
-        monkeypatch.setattr(listener, "HEAD_TIMEOUT_S", 60.0)
+        monkeypatch.setattr(listener, "HEAD_TIMEOUT_S", HOUR_S)
         silent = [connect(port) for _ in range(20)]
         assert [rest_of(one) for one in silent[:16]] == [b""] * 16
         own = certificates_of(secret).client_context()

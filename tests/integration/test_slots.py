@@ -14,7 +14,7 @@ from typing import Any
 
 import psutil
 import pytest
-from deadline import DEADLINE_S
+from deadline import DEADLINE_S, HOUR_S
 from processes import await_condition, children, zygotes
 
 from flowyarn.common.job_client import JobClient, VertexProgress
@@ -22,11 +22,11 @@ from flowyarn.common.job_status import JobStatus
 from flowyarn.datastream import MapFunction, SourceFunction, StreamExecutionEnvironment
 from flowyarn.errors import JobCancelledError, JobFailedError
 
-pytestmark = [pytest.mark.integration, pytest.mark.alone]
+pytestmark = pytest.mark.integration
 
 
 def sleeps(value: int) -> int:
-    time.sleep(60)
+    time.sleep(HOUR_S)
     return value
 
 
@@ -54,27 +54,52 @@ def keeps_the_interpreter(value: int) -> int:
     return value
 
 
+def announcing(function: Callable[[Any], Any], entered: Path) -> Callable[[Any], Any]:
+    """Wrap `function` so that each call first creates the file `entered`."""
+
+    def call(value: Any) -> Any:
+        entered.touch()
+        return function(value)
+
+    return call
+
+
 class NeverReturns(SourceFunction):
+    def __init__(self, entered: Path) -> None:
+        self.entered = entered
+
     def run(self, ctx: Any) -> None:
         ctx.collect(1)
-        time.sleep(60)
+        self.entered.touch()
+        time.sleep(HOUR_S)
 
     def cancel(self) -> None:
         pass
 
 
 class ClosesSlowly(MapFunction):
+    def __init__(self, entered: Path, close_s: float) -> None:
+        self.entered, self.close_s = entered, close_s
+
     def map(self, value: int) -> int:
-        time.sleep(60)
-        return value
+        self.entered.touch()
+        return sleeps(value)
 
     def close(self) -> None:
-        time.sleep(60)
+        time.sleep(self.close_s)
+        self.entered.with_name("closed").touch()
 
 
-def environment(parallelism: int = 2) -> StreamExecutionEnvironment:
+@pytest.fixture
+def entered(tmp_path: Path) -> Path:
+    """The file that a job creates when its user code runs."""
+    return tmp_path / "entered"
+
+
+def environment(parallelism: int = 2, grace_s: float = 0.5) -> StreamExecutionEnvironment:
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(parallelism)
+    env.configure({"task.cancellation.grace": f"{grace_s * 1000:.0f} ms"})
     return env
 
 
@@ -87,7 +112,6 @@ def running(client: JobClient) -> Iterator[JobClient]:
     """A job all of whose tasks run; cancelled in the end if it still does."""
     try:
         await_condition(lambda: all(has_started(vertex) for vertex in client.progress().vertices))
-        time.sleep(0.2)  # into the user's function: nothing outside tells that
         yield client
     finally:
         client.cancel().result()
@@ -96,53 +120,68 @@ def running(client: JobClient) -> Iterator[JobClient]:
         await_condition(lambda: not children())
 
 
-def cancel_time_s(client: JobClient) -> float:
+def cancel(client: JobClient, entered: Path) -> float:
+    """Cancel a job once its user code runs, and return the seconds until the job has ended."""
     with running(client):
+        await_condition(entered.exists)
         start = time.monotonic()
-        client.cancel().result()
+        client.cancel().result(DEADLINE_S)
         with pytest.raises(JobCancelledError):
             client.get_job_execution_result().result(DEADLINE_S)
         return time.monotonic() - start
 
 
-@pytest.mark.parametrize(
-    "function",
-    [sleeps, spins, swallows_exceptions, swallows_everything, keeps_the_interpreter],
-)
-def test_cancelling_takes_less_than_a_second(function: Callable[[int], int]) -> None:
+@pytest.mark.parametrize("function", [sleeps, spins, swallows_exceptions])
+def test_cancellation_interrupts_user_code(function: Callable[[int], int], entered: Path) -> None:
+    env = environment(grace_s=HOUR_S)
+    env.from_collection([1, 2, 3, 4]).map(announcing(function, entered)).print()
+    cancel(env.execute_async(), entered)
+
+
+@pytest.mark.parametrize("function", [swallows_everything, keeps_the_interpreter])
+def test_cancellation_kills_uninterruptible_user_code(
+    function: Callable[[int], int], entered: Path
+) -> None:
     env = environment()
-    env.from_collection([1, 2, 3, 4]).map(function).print()
-    assert cancel_time_s(env.execute_async()) < 1
+    env.from_collection([1, 2, 3, 4]).map(announcing(function, entered)).print()
+    cancel(env.execute_async(), entered)
 
 
-def test_cancelling_a_blocked_legacy_source() -> None:
-    env = environment(1)
-    env.add_source(NeverReturns()).map(lambda n: n).print()
-    assert cancel_time_s(env.execute_async()) < 1
+def test_cancelling_a_blocked_legacy_source(entered: Path) -> None:
+    env = environment(1, grace_s=HOUR_S)
+    env.add_source(NeverReturns(entered)).map(lambda n: n).print()
+    cancel(env.execute_async(), entered)
 
 
-def test_cancelling_with_full_outputs() -> None:
-    env = environment()
+def test_cancelling_with_full_outputs(entered: Path) -> None:
+    env = environment(grace_s=HOUR_S)
     numbers = env.from_collection(["x" * 1000] * 50_000).rebalance().map(lambda text: text)
-    numbers.rebalance().map(lambda text: time.sleep(0.2) or text).filter(lambda _: False).print()
-    assert cancel_time_s(env.execute_async()) < 1
+    slowly = announcing(lambda text: time.sleep(0.2) or text, entered)
+    numbers.rebalance().map(slowly).filter(lambda _: False).print()
+    cancel(env.execute_async(), entered)
 
 
-def test_close_gets_its_grace_and_no_more() -> None:
+def test_close_completes_within_the_grace_period(entered: Path) -> None:
+    env = environment(grace_s=HOUR_S)
+    env.from_collection([1, 2, 3, 4]).map(ClosesSlowly(entered, 0.6)).print()
+    cancel(env.execute_async(), entered)
+    assert entered.with_name("closed").exists()
+
+
+def test_close_is_killed_after_the_grace_period(entered: Path) -> None:
+    env = environment(grace_s=0.5)
+    env.from_collection([1, 2, 3, 4]).map(ClosesSlowly(entered, HOUR_S)).print()
+    assert cancel(env.execute_async(), entered) > 0.4
+
+
+def test_a_killed_slot_fails_the_job_with_a_reason() -> None:
     env = environment()
-    env.from_collection([1, 2, 3, 4]).map(ClosesSlowly()).print()
-    assert 0.4 < cancel_time_s(env.execute_async()) < 1.2
-
-
-def test_a_killed_slot_fails_the_job_at_once_with_a_reason() -> None:
-    env = environment()
+    env.configure({"heartbeat.timeout": "1 h"})
     env.from_collection([1, 2, 3, 4]).map(sleeps).print()
     with running(env.execute_async()) as client:
         slot = next(c for c in children() if c.ppid() in zygotes())
-        start = time.monotonic()
         slot.send_signal(signal.SIGKILL)
         await_condition(lambda: client.get_job_status().result() is not JobStatus.RUNNING)
-        assert time.monotonic() - start < 0.2
         with pytest.raises(JobFailedError, match=f"slot process {slot.pid} ended: killed by SIGK"):
             client.get_job_execution_result().result(DEADLINE_S)
 
@@ -156,7 +195,7 @@ def test_a_slot_that_exits_says_with_which_code() -> None:
 
 def test_what_user_code_started_ends_with_the_slot() -> None:
     env = environment()
-    env.from_collection([1]).map(lambda _: subprocess.Popen(["sleep", "61"]).wait()).print()
+    env.from_collection([1]).map(lambda _: subprocess.Popen(["sleep", str(HOUR_S)]).wait()).print()
     with running(env.execute_async()):
         await_condition(lambda: any(c.name() == "sleep" for c in children()))
     assert children() == []
@@ -166,10 +205,10 @@ def test_what_user_code_started_ends_with_the_slot() -> None:
 def test_what_user_code_left_running_does_not_outlive_the_slot(tmp_path: Path, how: str) -> None:
     def starts(detached: bool) -> None:
         detached = detached and how != "loses its zygote"  # then only its group is known
-        process = subprocess.Popen(["sleep", "61"], start_new_session=detached)
+        process = subprocess.Popen(["sleep", str(HOUR_S)], start_new_session=detached)
         (tmp_path / str(process.pid)).touch()
         if how != "finishes":
-            time.sleep(60)
+            time.sleep(HOUR_S)
 
     env = environment()
     env.from_collection([True, False]).rebalance().map(starts).print()

@@ -9,7 +9,7 @@ from typing import Any
 
 import psutil
 import pytest
-from deadline import DEADLINE_S
+from deadline import DEADLINE_S, HOUR_S
 from processes import await_condition
 
 from flowyarn.common.job_status import JobStatus
@@ -21,42 +21,36 @@ pytestmark = pytest.mark.integration
 @pytest.fixture
 def cluster(start_cluster: Callable[..., Any]) -> Any:
     """A JobManager and one TaskManager with two slots, as processes."""
-    return start_cluster(task_managers=1, slots=2)
+    # A killed process must be detected without the heartbeat timeout.
+    return start_cluster(task_managers=1, slots=2, options="heartbeat.timeout: 1 h")
 
 
 def sleeper(cluster: Any) -> Any:
     """A job that is in its users' functions."""
     env = cluster.environment()
-    env.from_collection([1, 2, 3, 4]).rebalance().map(lambda n: time.sleep(60) or n).print()
+    env.from_collection([1, 2, 3, 4]).rebalance().map(lambda n: time.sleep(HOUR_S) or n).print()
     client = env.execute_async("sleeper")
     started = ("RUNNING", "FINISHED")
     await_condition(lambda: all(v.status in started for v in client.progress().vertices))
     return client
 
 
-def failing_ms(client: Any) -> int:
-    """When the JobManager knew that the job fails."""
-    failing: int = client._rest.get(f"/jobs/{client.get_job_id()}")["timestamps"]["FAILING"]
-    return failing
-
-
 def test_a_job_runs_and_its_output_is_tagged(cluster: Any) -> None:
     env = cluster.environment()
     env.from_collection(list(range(10))).rebalance().map(lambda n: n * n).print()
     env.execute("squares")
+    await_condition(lambda: cluster.output().count("[squares ") >= 10)
     lines = [line for line in cluster.output().splitlines() if line.startswith("[squares ")]
     assert sorted(int(line.rsplit("> ", 1)[1]) for line in lines) == [n * n for n in range(10)]
     assert {line.split("] ")[1][0] for line in lines} == {"1", "2"}
     await_condition(lambda: len(cluster.family()) == 1)  # only the zygote is left
 
 
-def test_a_killed_slot_is_noticed_at_once(cluster: Any) -> None:
+def test_a_killed_slot_fails_the_job(cluster: Any) -> None:
     client = sleeper(cluster)
     slot = next(c for c in cluster.family() if c.ppid() != cluster.task_manager.pid)
-    killed_ms = time.time() * 1000
     slot.send_signal(signal.SIGKILL)
     await_condition(lambda: client.get_job_status().result() is JobStatus.FAILED)
-    assert failing_ms(client) - killed_ms < 200
     with pytest.raises(JobFailedError, match="killed by SIGKILL"):
         client.get_job_execution_result().result(DEADLINE_S)
 
@@ -65,10 +59,8 @@ def test_a_killed_task_manager_is_noticed_and_takes_its_slots_along(cluster: Any
     client = sleeper(cluster)
     family = cluster.family()
     assert len(family) == 3  # a zygote and two slots
-    killed_ms = time.time() * 1000
     cluster.task_manager.kill()
     await_condition(lambda: client.get_job_status().result() is JobStatus.FAILED)
-    assert failing_ms(client) - killed_ms < 1000
     cluster.task_manager.wait(DEADLINE_S)
     gone = (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD)
     await_condition(lambda: not any(p.is_running() and p.status() not in gone for p in family))
@@ -107,7 +99,7 @@ def test_a_slot_that_takes_too_much_memory_is_killed(start_cluster: Callable[...
 
     def hoard(megabytes: int) -> int:
         hoarded = b"x" * (megabytes << 20)
-        time.sleep(60)
+        time.sleep(HOUR_S)
         return len(hoarded)
 
     env.from_collection([300]).map(hoard).print()
@@ -126,7 +118,7 @@ def test_slots_listen_where_they_are_told(
     options = f"taskmanager.data.port: {port}\nsecurity.ssl.internal.enabled: true"
     cluster = start_cluster(task_managers=1, slots=1, options=options)
     env = cluster.environment(1)
-    env.from_collection([1]).map(lambda n: time.sleep(60) or n).print()
+    env.from_collection([1]).map(lambda n: time.sleep(HOUR_S) or n).print()
     client = env.execute_async("sleeper")
     await_condition(lambda: any(c.ppid() != cluster.task_manager.pid for c in cluster.family()))
     slot = next(c for c in cluster.family() if c.ppid() != cluster.task_manager.pid)

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import psutil
 import pytest
+from deadline import HOUR_S
 
 from flowyarn.errors import ClusterError
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -97,7 +98,7 @@ def test_a_killed_slot_is_reported_with_its_signal() -> None:
 
 def test_it_kills_on_request_and_only_its_own() -> None:
     async def test(zygote: ZygoteClient) -> None:
-        with subprocess.Popen(["sleep", "60"]) as other:
+        with subprocess.Popen(["sleep", str(HOUR_S)]) as other:
             zygote.kill(other.pid)
             child = await Child().fork(zygote)
             zygote.kill(child.pid)

@@ -15,10 +15,10 @@ from flowyarn_engine.taskmanager import zygote_client
 def await_condition(
     condition: Callable[[], Any], timeout_s: float = DEADLINE_S, pause_s: float = 0.003
 ) -> None:
-    """Wait until it holds; fail when it does not.
+    """Poll `condition` until it is true, and fail after `timeout_s`.
 
     Args:
-        pause_s: between two looks: longer for those that take a core from what they wait for.
+        pause_s: The polling interval. Increase it for a condition that is expensive to check.
     """
     deadline = time.monotonic() + timeout_s
     while not condition():

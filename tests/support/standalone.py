@@ -27,9 +27,6 @@ class StandaloneCluster:
         prepare: called in each new process, before it becomes a manager.
     """
 
-    #: How long a process may take to start.
-    start_s = 20
-
     def __init__(
         self,
         task_managers: int,
@@ -77,7 +74,7 @@ class StandaloneCluster:
                 command, stdout=out, stderr=out, env=environ, preexec_fn=self._prepare
             )
         self.processes.append(process)
-        deadline = time.monotonic() + self.start_s
+        deadline = time.monotonic() + DEADLINE_S
         while not ready.exists():
             assert process.poll() is None, self.output(module)
             assert time.monotonic() < deadline, self.output(module)

@@ -22,6 +22,10 @@ QUICK = {
         "retry-period": "10 ms",
     }.items()
 }
+NO_EXPIRY = QUICK | {
+    "high-availability.kubernetes.leader-election.lease-duration": "2 h",
+    "high-availability.kubernetes.leader-election.renew-deadline": "1 h",
+}
 
 
 class Leases:
@@ -51,14 +55,14 @@ class Leases:
             self.lease["metadata"]["resourceVersion"] = version + 1
 
 
-def candidate(leases: Leases, identity: str) -> LeaseLeadership:
-    return LeaseLeadership(leases, {"name": "mine"}, identity, Configuration(QUICK))  # type: ignore[arg-type]
+def candidate(leases: Leases, identity: str, options: dict[str, str] = QUICK) -> LeaseLeadership:
+    return LeaseLeadership(leases, {"name": "mine"}, identity, Configuration(options))  # type: ignore[arg-type]
 
 
 def test_one_of_many_leads_and_who_lets_go_is_followed_at_once() -> None:
     async def run() -> None:
         leases = Leases()
-        several = {name: candidate(leases, name) for name in "abc"}
+        several = {name: candidate(leases, name, NO_EXPIRY) for name in "abc"}
         waiting = {asyncio.ensure_future(one.win()): name for name, one in several.items()}
         done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
         assert len(done) == 1 and leases.lease
@@ -67,7 +71,9 @@ def test_one_of_many_leads_and_who_lets_go_is_followed_at_once() -> None:
         assert await several[waiting[first]].lasts()
         await several[waiting[first]].let_go()
         del waiting[first]
-        done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED, timeout=0.9)
+        done, _ = await asyncio.wait(
+            waiting, return_when=asyncio.FIRST_COMPLETED, timeout=DEADLINE_S
+        )
         assert [one.result() for one in done] == [True]  # it has waited
         assert leases.lease["spec"]["leaseTransitions"] >= 1
         for one in waiting:
@@ -96,7 +102,7 @@ def test_the_end_of_a_session_lets_go() -> None:
     async def run() -> None:
         leases = Leases()
         async with standing_for_lease(
-            leases, {"name": "mine"}, "a", Configuration(QUICK)
+            leases, {"name": "mine"}, "a", Configuration(NO_EXPIRY)
         ) as leadership:  # type: ignore[arg-type]
             await leadership.win()
         assert leases.lease and leases.lease["spec"]["holderIdentity"] == ""

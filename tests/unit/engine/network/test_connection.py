@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 import socket
 import threading
-import time
 from array import array
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -14,6 +13,7 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from deadline import DEADLINE_S
+from processes import await_condition
 
 from flowyarn.common import Types
 from flowyarn.errors import FlowyarnError
@@ -222,9 +222,7 @@ def test_a_released_channel_tells_its_producer(pair: Pair) -> None:
 def test_a_producer_says_why_it_fails(pair: Pair) -> None:
     sink, _ = pair.channel(1)
     sink.fail(FlowyarnError("no", detail="because", hint="try"))
-    deadline = time.monotonic() + DEADLINE_S
-    while not pair.lost:
-        assert time.monotonic() < deadline
+    await_condition(lambda: pair.lost)
     (error,) = pair.lost
     assert isinstance(error, FlowyarnError) and error.detail == "because"
 
@@ -248,9 +246,7 @@ def test_a_producer_without_credit_is_cut_off(pair: Pair) -> None:
     for _ in range(3):
         sink.credit.grant(CREDIT)  # credit that nobody gave
         sink.send(Outgoing(RecordBatch.from_rows([bytes(CREDIT)]), shared=False))
-    deadline = time.monotonic() + DEADLINE_S
-    while not pair.lost:
-        assert time.monotonic() < deadline
+    await_condition(lambda: pair.lost)
     assert "more than it had credit for" in str(pair.lost[0])
 
 
@@ -266,7 +262,5 @@ def test_a_producer_without_credit_is_cut_off(pair: Pair) -> None:
 def test_frames_that_make_no_sense_end_the_connection(pair: Pair, head: bytes) -> None:
     pair.channel(1)
     pair.on_io(lambda: None if pair.sockets[0].send(head) else None)
-    deadline = time.monotonic() + DEADLINE_S
-    while not pair.lost:
-        assert time.monotonic() < deadline
+    await_condition(lambda: pair.lost)
     assert "lost" in str(pair.lost[0])

@@ -4,11 +4,14 @@ import os
 import threading
 import time
 from collections.abc import Iterator
-from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
-from deadline import DEADLINE_S
+from deadline import DEADLINE_S, HOUR_S
+from processes import await_condition
 
+from flowyarn_engine.network import io_loop
 from flowyarn_engine.network.io_loop import AWAY_S, IoLoop
 
 
@@ -50,19 +53,32 @@ def test_calls_run_in_order_on_the_thread(loop: Loop) -> None:
     assert seen == [*range(100), True] and not loop.io.is_current()
 
 
-def test_timers_run_in_order_of_time(loop: Loop) -> None:
+def test_timers_run_in_order_of_time(loop: Loop, monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = SimpleNamespace(monotonic=lambda: 0.0)
+    monkeypatch.setattr(io_loop, "time", clock)
     seen: list[int] = []
-    done = threading.Event()
-    begun = time.monotonic()
+    for delay in (30, 10, 20):
+        loop.io.call_later(delay, lambda delay=delay: seen.append(delay))  # type: ignore[misc]
+    loop.settle()
+    loop.settle()  # timers fire after the calls of the same iteration
+    assert seen == []
+    clock.monotonic = lambda: 0.025
+    await_condition(lambda: len(seen) >= 2)
+    loop.settle()
+    assert seen == [10, 20]
+    clock.monotonic = lambda: 0.03
+    await_condition(lambda: seen == [10, 20, 30])
 
-    def begin() -> None:
-        for delay in (30, 10, 20):
-            loop.io.call_later(delay, lambda delay=delay: seen.append(delay))  # type: ignore[misc]
-        loop.io.call_later(31, done.set)
 
-    loop.io.call_soon(begin)
-    assert done.wait(DEADLINE_S) and seen == [10, 20, 30]
-    assert time.monotonic() - begun >= 0.03
+def test_short_waits_are_not_rounded_to_milliseconds(
+    loop: Loop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Batches linger for half a millisecond, which `select` can express and `epoll` cannot."""
+    timeouts: list[float] = []
+    recorder = SimpleNamespace(select=lambda read, write, error, timeout: timeouts.append(timeout))
+    monkeypatch.setattr(io_loop, "select", recorder)
+    loop.io.run(0.0004)
+    assert timeouts == [0.0004]
 
 
 def test_readers_are_called_while_there_is_something(loop: Loop) -> None:
@@ -143,22 +159,31 @@ class Visitor:
         os.close(self.write)
 
 
-def test_the_main_thread_runs_the_loop_and_the_other_stands_in(loop: Loop) -> None:
-    main = threading.current_thread().name
+def test_background_thread_runs_the_loop_while_the_main_thread_is_away(loop: Loop) -> None:
     visitor = Visitor(loop)
-    os.write(visitor.write, b"x")
-    assert visitor.called.acquire(timeout=DEADLINE_S), "the main thread has never been here"
-    for _ in range(3):
+    for _ in range(4):
+        os.write(visitor.write, b"x")
+        assert visitor.called.acquire(timeout=DEADLINE_S)
         loop.io.run(0.0)
-        os.write(visitor.write, b"x")
-        loop.io.run(5)
-        assert visitor.called.acquire(blocking=False), "the main thread waits here"
-        os.write(visitor.write, b"x")
-        begun = time.monotonic()
-        assert visitor.called.acquire(timeout=DEADLINE_S), "the main thread is away"
-        assert time.monotonic() - begun > AWAY_S / 2
     visitor.close(loop)
-    assert visitor.threads == ["test-io"] + [main, "test-io"] * 3
+    assert visitor.threads == ["test-io"] * 4
+
+
+def test_main_thread_keeps_the_loop_during_short_absences(loop: Loop) -> None:
+    loop.io.away_s = HOUR_S
+    visitor = Visitor(loop)
+    loop.settle()
+    for _ in range(3):  # take the loop over from the background thread
+        loop.io.run(0.005)
+    for _ in range(3):
+        os.write(visitor.write, b"x")
+        assert not visitor.called.acquire(timeout=0.01)
+        loop.io.run(DEADLINE_S)
+        assert visitor.called.acquire(blocking=False)
+    assert visitor.threads == [threading.current_thread().name] * 3
+    loop.io.close()
+    os.close(visitor.read)
+    os.close(visitor.write)
 
 
 def test_no_event_is_lost_when_the_main_thread_comes_and_goes(loop: Loop) -> None:
@@ -173,6 +198,7 @@ def test_no_event_is_lost_when_the_main_thread_comes_and_goes(loop: Loop) -> Non
 
     writer = threading.Thread(target=write)
     writer.start()
+    await_condition(lambda: visitor.threads)  # the background thread reads the first byte
     deadline = time.monotonic() + DEADLINE_S
     while len(visitor.threads) < count:
         assert time.monotonic() < deadline, f"{len(visitor.threads)} of {count} arrived"
@@ -187,23 +213,22 @@ def test_no_event_is_lost_when_the_main_thread_comes_and_goes(loop: Loop) -> Non
 def test_a_wake_ends_the_wait_of_the_main_thread_only(loop: Loop) -> None:
     loop.settle()  # by the thread, which goes on to run the loop
     loop.io.wake()
-    for expected in (True, False):
-        begun = time.monotonic()
-        loop.io.run(0.02)
-        assert (time.monotonic() - begun < 0.02) is expected
+    begun = time.monotonic()
+    loop.io.run(DEADLINE_S)
+    woken = time.monotonic()
+    assert woken - begun < DEADLINE_S
+    loop.io.run(0.02)
+    assert time.monotonic() - woken >= 0.02
 
 
-def test_an_idle_main_thread_keeps_nobody_awake(loop: Loop) -> None:
-    """The thread that stands in looks twice, and then rests while the main one sleeps here."""
+def test_an_idle_main_thread_keeps_nobody_awake(
+    loop: Loop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The background thread parks instead of polling while the main thread waits in the loop."""
+    rest = Mock(wraps=loop.io._rest)
+    monkeypatch.setattr(loop.io, "_rest", rest)
+    loop.io.away_s = 0.005
     loop.settle()
-    (thread,) = (one for one in threading.enumerate() if one.name == "test-io")
-    status = Path(f"/proc/self/task/{thread.native_id}/status")
-
-    def times_asleep() -> int:
-        (line,) = (one for one in status.read_text().splitlines() if one.startswith("voluntary"))
-        return int(line.split()[1])
-
     loop.io.run(0.0)
-    before = times_asleep()
-    loop.io.run(40 * AWAY_S)  # else it would look again after each
-    assert times_asleep() - before <= 15
+    loop.io.run(100 * loop.io.away_s)
+    assert rest.acquire.call_count <= 6  # at most three for each call of `run`

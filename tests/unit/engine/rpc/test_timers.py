@@ -14,8 +14,8 @@ def test_a_timer_fires_once_unless_it_is_stopped_or_started_anew() -> None:
         timers.carry_out(StartTimer(("stopped", ""), 0))
         timers.carry_out(StopTimer(("stopped", "")))
         timers.carry_out(StopTimer(("unknown", "")))
-        timers.carry_out(StartTimer(("last", ""), 2))
         timers.carry_out(StartTimer(("anew", ""), 1))
+        timers.carry_out(StartTimer(("last", ""), 2))
         assert [await fired.get(), await fired.get()] == [("anew", ""), ("last", "")]
         timers.carry_out(StartTimer(("closed", ""), 0))
         timers.close()

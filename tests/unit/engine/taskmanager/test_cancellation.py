@@ -82,11 +82,10 @@ def test_the_signal_reaches_the_main_thread_and_is_put_back() -> None:
             guard.cancelled = True
             to_main.send()
 
-        threading.Timer(0.01, cancel).start()
-        start = time.monotonic()
         with pytest.raises(TaskCancelled), guard:
-            time.sleep(10)
-        assert time.monotonic() - start < 5
+            threading.Timer(0.01, cancel).start()
+            time.sleep(DEADLINE_S)
+            pytest.fail("the signal did not interrupt the sleep")
     finally:
         to_main.restore()
     assert signal.getsignal(SIGNAL) == before

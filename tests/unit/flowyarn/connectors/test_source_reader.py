@@ -4,6 +4,7 @@ import threading
 
 import pytest
 from deadline import DEADLINE_S
+from processes import await_condition
 
 from flowyarn.connectors.base import InputStatus, SplitBatch
 from flowyarn.connectors.source_reader import (
@@ -159,10 +160,7 @@ def test_a_reader_that_blocks_runs_ahead_a_little():
     reader = reader_of([[i] for i in range(50)], gate=gate)
     assert rows(reader.take()) == [0]
     split = reader.made["0"]
-    for _ in range(500):
-        if split.fetched > FETCHED_BLOCKS_MAX:
-            break
-        threading.Event().wait(0.002)
+    await_condition(lambda: split.fetched > FETCHED_BLOCKS_MAX)
     assert split.fetched == FETCHED_BLOCKS_MAX + 1
     assert [rows(reader.take()) for _ in range(49)] == [[i] for i in range(1, 50)]
     assert reader.take() is None

@@ -2,6 +2,7 @@ import threading
 
 import pytest
 from deadline import DEADLINE_S
+from processes import await_condition
 
 from flowyarn.datastream.functions import RichSourceFunction, SourceFunction
 from flowyarn.datastream.operator_specs import LegacySourceSpec
@@ -18,21 +19,13 @@ def run(harness):
         status = harness.chain.poll(100)
         if status == PollStatus.END:
             return harness
-        wait_for(lambda: harness.mailbox.mail)
+        await_condition(lambda: harness.mailbox.mail)
         take_mail(harness)
 
 
 def take_mail(harness):
     while harness.mailbox.mail:
         harness.mailbox.mail.popleft()()
-
-
-def wait_for(condition):
-    for _ in range(5000):
-        if condition():
-            return
-        threading.Event().wait(0.001)
-    raise AssertionError("waited in vain")
 
 
 def harness_of(function):
@@ -123,7 +116,7 @@ def test_a_function_that_ignores_cancel_is_interrupted(monkeypatch, limit):
     harness = harness_of(Stubborn()).open()
     operator = harness.chain.source
     thread = operator._thread
-    wait_for(lambda: harness.mailbox.mail)
+    await_condition(lambda: harness.mailbox.mail)
     harness.chain.close()
     thread.join(DEADLINE_S)
     assert not thread.is_alive()
@@ -200,7 +193,7 @@ def test_a_barrier_does_not_wait_for_the_lock_but_comes_back(locked):
     harness, function = locked
     take_mail(harness)
     function.goes_on.set()
-    wait_for(lambda: harness.mailbox.mail)
+    await_condition(lambda: harness.mailbox.mail)
     harness.chain.resume()
     assert not harness.chain.suspended and harness.records == ["before", "after"]
     harness.chain.source.snapshot(CheckpointRequest(1, 0))

@@ -146,10 +146,7 @@ def _install() -> None:
             "Kerberos' own programs are not installed", f"install them (apt-get install {packages})"
         )
     print(f"installing {packages} (once) ...", file=sys.stderr)
-    # Debian would start a KDC of its own.
-    quiet = {"RUNLEVEL": "1", "DEBIAN_FRONTEND": "noninteractive"}
-    _run(["apt-get", "update"], quiet)
-    _run(["apt-get", "install", "-y", "--no-install-recommends", *_PACKAGES], quiet)
+    _run([str(Path(__file__).parents[1] / "install-packages"), *_PACKAGES], {})
 
 
 def _run(command: list[str], environ: dict[str, str], commands: str = "") -> None:

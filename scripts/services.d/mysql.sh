@@ -11,13 +11,15 @@ address() { echo "jdbc:mysql://127.0.0.1:$port/flow"; }
 # MariaDB's package may have a mysqld, too.
 own() { PATH="$PATH:/usr/sbin" mysqld --no-defaults --version 2>/dev/null | grep -qv MariaDB; }
 
+unavailable() { echo "error: this needs a MySQL server (mysqld), which cannot be downloaded here" >&2; exit 3; }
+
 install() {
     own || [ -d "$unpacked" ] && return
-    command -v apt-get >/dev/null || fail "mysql is not installed" "install a MySQL server"
+    command -v apt-get >/dev/null || unavailable
     say "downloading mysql (once) ..."
     unpack > "$programs/mysql-apt.log" 2>&1 9>&- || {
         tail -n 20 "$programs/mysql-apt.log" >&2
-        fail "the packages of mysql could not be had" "install a MySQL server"
+        unavailable
     }
 }
 

@@ -10,6 +10,9 @@ from collections.abc import Iterator
 
 import pytest
 from hypothesis import settings
+from run_directory import scratch_directory
+
+pytest_plugins = ["server_pool", "suites"]
 
 # A shell that starts pytest in the background has it ignore Ctrl-C, and so all that tests start.
 signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -26,9 +29,9 @@ def temporary_folder() -> Iterator[None]:
     sockets lie below it.
     """
     multiprocessing.util.get_temp_dir()  # its own goes when this process does, after ours
-    folder = tempfile.mkdtemp(prefix="fy-", dir="/tmp")
+    folder = scratch_directory()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("TMPDIR", folder)
+        patch.setenv("TMPDIR", str(folder))
         patch.setenv("FLOW_RUN_DIR", f"{folder}/run")
         patch.setattr(tempfile, "tempdir", None)
         yield

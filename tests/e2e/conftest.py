@@ -9,24 +9,17 @@ from __future__ import annotations
 
 import os
 import shutil
-import tempfile
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from hadoop import Hadoop, User, run_tool
+from hadoop import Hadoop, User, running_cluster
+from requirements import require_java
+from run_directory import scratch_directory
+from server_pool import ServerPool
 
-# Seconds for a test that says nothing else. The first one starts Hadoop.
-TIMEOUT = 300
 _failed = pytest.StashKey[bool]()
-
-
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    for item in items:
-        if Path(__file__).parent in item.path.parents:
-            item.add_marker(pytest.mark.e2e)
-            if item.get_closest_marker("timeout") is None:
-                item.add_marker(pytest.mark.timeout(TIMEOUT))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -36,11 +29,20 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]):  
     return report
 
 
-@pytest.fixture(scope="session")
-def hadoop() -> Iterator[Hadoop]:
-    """The cluster; see the class for what can be asked of it."""
-    # Short, because Unix sockets have their paths below it.
-    folder = Path(tempfile.mkdtemp(prefix="fy-e2e-", dir="/tmp"))
+@pytest.fixture(scope="session", autouse=True)
+def _java() -> None:
+    require_java()
+
+
+@pytest.fixture(scope="module")
+def hadoop(server_pool: ServerPool) -> Hadoop:
+    """The cluster that the tests of this directory share."""
+    return server_pool.get("hadoop", _running_hadoop)
+
+
+@contextmanager
+def _running_hadoop() -> Iterator[Hadoop]:
+    folder = scratch_directory()
     try:
         if os.environ.get("FLOWYARN_E2E_HADOOP"):
             yarn = shutil.which("yarn")
@@ -50,13 +52,8 @@ def hadoop() -> Iterator[Hadoop]:
             yield Hadoop(Path(conf_dir), Path(yarn).parent, folder / "users", cache)
             return
         home = folder / "hadoop"
-        started = run_tool("start", "--home", home)
-        assert started.returncode == 0, started.stderr
-        try:
+        with running_cluster(home):
             yield Hadoop(home / "conf", home / "bin", folder / "users", folder / "cache")
-        finally:
-            stopped = run_tool("stop", "--home", home)
-        assert stopped.returncode == 0, stopped.stderr
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 

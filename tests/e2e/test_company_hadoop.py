@@ -11,7 +11,7 @@ import pytest
 from company import JOB_SIZES, SIZES, Company, application_of, running_company, succeeded
 from hadoop import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture(scope="module")

@@ -14,7 +14,7 @@ from hive import MetastoreServer
 from processes import await_condition
 from services import service_folder
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.extended, pytest.mark.timeout(1500)]
 
 #: At twenty a second.
 COUNT = 1_200

@@ -15,8 +15,6 @@ import pytest
 from deadline import DEADLINE_S
 from hadoop import ENDED, Hadoop, User
 
-pytestmark = pytest.mark.timeout(600)
-
 SIZES = ("-jm", "768", "-tm", "1024", "-s", "2")
 JOB = """
 import json, os, sys
@@ -173,7 +171,7 @@ def test_numpy_1_and_numpy_2_at_once(session: Session, tmp_path: Path) -> None:
     packages = tmp_path / "packages"
     done = subprocess.run([*command, "-d", packages, "numpy==1.26.4"], capture_output=True)
     if done.returncode:
-        pytest.skip("no numpy 1.26.4 is to be had here")
+        pytest.skip("needs a wheel of numpy 1.26.4")
     (tmp_path / "requirements.txt").write_text("numpy==1.26.4\n")
     body = "import time, numpy; time.sleep(4); return numpy.__version__, int(numpy.arange(3).sum())"
     one = session.start(body, "-pyreq", f"{tmp_path}/requirements.txt#{packages}")
@@ -200,7 +198,7 @@ def test_an_archive_with_an_interpreter_of_its_own(session: Session) -> None:
 
 def test_an_interpreter_of_the_nodes(session: Session) -> None:
     if sys.version_info[:2] != (3, 11) or not Path("/usr/bin/python3.11").exists():
-        pytest.skip("the nodes have no Python of this version")
+        pytest.skip("needs a system Python of the version in .venv")
     body = "import numpy, ssl; return sys.executable, os.path.dirname(ssl.__file__)"
     said = eval(session.run(body, "-pyexec", "/usr/bin/python3.11"))
     assert said == ("/usr/bin/python3.11", "/usr/lib/python3.11")

@@ -13,7 +13,7 @@ import pytest
 from company import Company, application_of, running_company, succeeded
 from hadoop import User, wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.extended
 
 #: How long tokens live (s); YARN has to renew them after a third of it. hdfs-native does not use
 #: one in its last minute.

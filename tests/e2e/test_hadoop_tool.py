@@ -12,7 +12,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -20,25 +19,26 @@ from typing import Any
 import psutil
 import pytest
 from deadline import DEADLINE_S, HOUR_S
-from hadoop import TOOL, Hadoop, User, run_tool, wait_until
+from hadoop import TOOL, Hadoop, User, run_tool, running_cluster, wait_until
 from ports import free_port
+from run_directory import scratch_directory
+
+# The check for leftovers at the end of the module needs the shared cluster.
+pytestmark = pytest.mark.usefixtures("hadoop")
 
 CHECKOUT = TOOL.parents[1]
-root_only = pytest.mark.skipif(os.getuid() != 0, reason="mounts a file system")
+root_only = pytest.mark.skipif(os.getuid() != 0, reason="needs root")
 
 
 @pytest.fixture(scope="module")
 def home() -> Iterator[Path]:
     """A cluster of one node that this module may stop."""
-    folder = Path(tempfile.mkdtemp(prefix="fy-tool-", dir="/tmp")) / "home"
-    started = run_tool("start", "--home", folder, "--nodes", 1)
+    folder = scratch_directory() / "home"
     try:
-        assert started.returncode == 0, started.stderr
-        yield folder
+        with running_cluster(folder, "--nodes", "1"):
+            yield folder
     finally:
-        stopped = run_tool("stop", "--home", folder)
         shutil.rmtree(folder.parent)
-        assert stopped.returncode == 0, stopped.stderr
 
 
 def status(home: Path) -> dict[str, Any]:
@@ -69,7 +69,7 @@ def shell(home: Path, line: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_second_start_finds_all_running(home: Path) -> None:
     before = pids(home)
     again = run_tool("start", "--home", home)
@@ -79,7 +79,7 @@ def test_a_second_start_finds_all_running(home: Path) -> None:
     assert set(before) == {"namenode", "datanode", "resourcemanager", "nodemanager0"}
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_start_replaces_what_died_and_nothing_else(home: Path) -> None:
     before = pids(home)
     killed = before["nodemanager0"]
@@ -92,7 +92,7 @@ def test_start_replaces_what_died_and_nothing_else(home: Path) -> None:
     assert after == {name: pid for name, pid in before.items() if name != "nodemanager0"}
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_data_and_ports_survive_a_restart(home: Path) -> None:
     ports = status(home)["ports"]
     put = shell(home, "echo kept | hdfs dfs -put -f - /tmp/kept")
@@ -106,7 +106,7 @@ def test_data_and_ports_survive_a_restart(home: Path) -> None:
     assert shell(home, "hdfs dfs -cat /tmp/kept").stdout == "kept\n"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_nodes_come_and_go(home: Path) -> None:
     before = pids(home)
     assert run_tool("start", "--home", home, "--nodes", 2).returncode == 0
@@ -117,7 +117,7 @@ def test_nodes_come_and_go(home: Path) -> None:
     assert pids(home) == before
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_stop_ends_containers_whose_node_manager_died(home: Path, tmp_path: Path) -> None:
     own = Hadoop(home / "conf", home / "bin", tmp_path, tmp_path)
     application_id = submit(own.user("carol"), "exec sleep 600")
@@ -199,7 +199,7 @@ def run_in_container(user: User, script: str, memory_mib: int = 400) -> dict[str
 
 def test_containers_see_nothing_of_this_machine(user: User) -> None:
     if not status(user.hadoop.conf_dir.parent)["isolated"]:
-        pytest.skip("namespaces are not permitted here")
+        pytest.skip("needs mount namespaces")
     (user.folder / "tmp" / "of-the-client").touch()
     script = "\n".join(
         [
@@ -285,7 +285,7 @@ def refused(*arguments: object, **environ: str) -> str:
     return ran.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_port_that_is_taken_is_named(home: Path, tmp_path: Path) -> None:
     port = status(home)["ports"]["namenode"]
     assert f"127.0.0.1:{port} is taken" in refused(
@@ -293,7 +293,7 @@ def test_a_port_that_is_taken_is_named(home: Path, tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_other_ports_of_a_running_cluster_are_refused(home: Path) -> None:
     said = refused("start", "--home", home, "--ports-from", free_port())
     assert "the cluster runs with other ports" in said

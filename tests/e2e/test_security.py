@@ -23,8 +23,6 @@ from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 from stranger import as_stranger
 
-pytestmark = pytest.mark.timeout(400)
-
 MARK = "only-for-its-owner"
 JOB = f"""
 import time

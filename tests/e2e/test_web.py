@@ -14,8 +14,6 @@ from browser import Browser, chromium
 from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 
-pytestmark = pytest.mark.timeout(400)
-
 JOB = """
 import time
 from flowyarn.datastream import StreamExecutionEnvironment

@@ -11,10 +11,13 @@ from typing import Any
 
 import pytest
 from database_server import DatabaseServer
+from deadline import DEADLINE_S
 from hive import MetastoreServer
 from kafka_server import KafkaServer
 from ports import free_port
-from services import SearchServer, Service, service_folder
+from run_directory import scratch_directory
+from server_pool import ServerPool
+from services import SearchServer, Service
 from standalone import StandaloneCluster
 
 from flowyarn.datastream import DataStream, StreamExecutionEnvironment
@@ -85,7 +88,9 @@ class Everywhere:
         folders = {f"FLOW_{one}_DIR": str(self.folder / one.lower()) for one in ("CONF", "LOG")}
         environ = {**os.environ, **folders, "FLOW_PID_DIR": str(self.folder)}
         command = [str(SCRIPTS / f"{name}.sh"), action]
-        done = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=60)
+        done = subprocess.run(
+            command, env=environ, capture_output=True, text=True, timeout=DEADLINE_S
+        )
         assert done.returncode == 0, done.stderr
 
     def environments(self) -> Iterator[StreamExecutionEnvironment]:
@@ -126,8 +131,7 @@ class Everywhere:
 @pytest.fixture(scope="module")
 def everywhere() -> Iterator[Everywhere]:
     """Where the same programs must give the same records."""
-    # Short, because Unix sockets have their paths below it.
-    cluster = Everywhere(Path(f"/tmp/fy-{os.getpid()}-same"))
+    cluster = Everywhere(scratch_directory())
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("FLOW_CONF_DIR", str(cluster.folder / "conf"))
         try:
@@ -137,87 +141,69 @@ def everywhere() -> Iterator[Everywhere]:
             cluster.stop()
 
 
-def _service(kind: type[Service], name: str, *commands: str) -> Iterator[Any]:
-    """A server for all tests of the session, which needs these commands, or apt to get them."""
-    path = f"{os.environ['PATH']}:/usr/sbin"
-    missing = [one for one in commands if shutil.which(one, path=path) is None]
-    if missing and not (os.getuid() == 0 and shutil.which("apt-get")):
-        pytest.skip(f"{name} needs {' and '.join(missing)}")
-    with service_folder() as folder:
-        server = kind(name, folder)
-        server.start()
-        yield server
-        server.stop()
+@pytest.fixture
+def kafka(server_pool: ServerPool) -> KafkaServer:
+    """A broker that tests share. Use your own topics and groups."""
+    return server_pool.get("kafka", lambda: KafkaServer.running("kafka"))
 
 
-@pytest.fixture(scope="session")
-def kafka() -> Iterator[KafkaServer]:
-    """A broker: use topics and groups of your own."""
-    yield from _service(KafkaServer, "kafka", "java", "mvn")
+@pytest.fixture
+def registry(server_pool: ServerPool) -> str:
+    """The URL of a schema registry."""
+    server = server_pool.get("registry", lambda: Service.running("registry"))
+    return f"http://127.0.0.1:{server.port}/apis/ccompat/v6"
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture
+def redis(server_pool: ServerPool) -> Service:
+    return server_pool.get("redis", lambda: Service.running("redis"))
+
+
+@pytest.fixture
+def elasticsearch(server_pool: ServerPool) -> SearchServer:
+    return server_pool.get("elasticsearch", lambda: SearchServer.running("elasticsearch"))
+
+
+@pytest.fixture
+def opensearch(server_pool: ServerPool) -> SearchServer:
+    return server_pool.get("opensearch", lambda: SearchServer.running("opensearch"))
+
+
+@pytest.fixture
+def metastore(server_pool: ServerPool) -> MetastoreServer:
+    """A Hive Metastore that tests share. Use your own databases."""
+    return server_pool.get("metastore", lambda: MetastoreServer.running("hive-metastore"))
+
+
+@pytest.fixture
+def iceberg_rest(server_pool: ServerPool) -> Service:
+    """An Iceberg REST catalog that tests share. Use your own databases."""
+    return server_pool.get("iceberg_rest", lambda: Service.running("iceberg-rest"))
+
+
+@pytest.fixture
+def mariadb(server_pool: ServerPool) -> DatabaseServer:
+    """A server that tests share. Use your own tables."""
+    return server_pool.get("mariadb", lambda: DatabaseServer.running("mariadb"))
+
+
+@pytest.fixture
+def mysql(server_pool: ServerPool) -> DatabaseServer:
+    """A server that tests share. Use your own tables."""
+    return server_pool.get("mysql", lambda: DatabaseServer.running("mysql"))
+
+
+@pytest.fixture
+def postgresql(server_pool: ServerPool) -> DatabaseServer:
+    """A server that tests share. Use your own tables."""
+    return server_pool.get("postgresql", lambda: DatabaseServer.running("postgresql"))
+
+
+@pytest.fixture(scope="module")
 def realm() -> Iterator[Path]:
-    """The folder of a Kerberos realm: see scripts/services.d/kerberos.sh."""
-    for server in _service(Service, "kerberos", "krb5kdc", "kadmin.local", "kinit"):
+    """The directory of a Kerberos realm; see scripts/services.d/kerberos.sh."""
+    with Service.running("kerberos") as server:
         yield server.folder / "data"
-
-
-@pytest.fixture(scope="session")
-def registry() -> Iterator[str]:
-    """The address of a schema registry."""
-    for server in _service(Service, "registry", "java", "mvn"):
-        yield f"http://127.0.0.1:{server.port}/apis/ccompat/v6"
-
-
-@pytest.fixture(scope="session")
-def redis() -> Iterator[Service]:
-    yield from _service(Service, "redis", "redis-server")
-
-
-@pytest.fixture(scope="session")
-def elasticsearch() -> Iterator[SearchServer]:
-    yield from _service(SearchServer, "elasticsearch", "java", "mvn")
-
-
-@pytest.fixture(scope="session")
-def opensearch() -> Iterator[SearchServer]:
-    yield from _service(SearchServer, "opensearch", "java", "mvn")
-
-
-@pytest.fixture(scope="session")
-def metastore() -> Iterator[MetastoreServer]:
-    """Use databases of your own."""
-    yield from _service(MetastoreServer, "hive-metastore", "java", "mvn")
-
-
-@pytest.fixture(scope="session")
-def iceberg_rest() -> Iterator[Service]:
-    """A REST catalog: use databases of your own."""
-    yield from _service(Service, "iceberg-rest", "java", "mvn")
-
-
-@pytest.fixture(scope="session")
-def mariadb() -> Iterator[DatabaseServer]:
-    """Use tables of your own."""
-    yield from _service(DatabaseServer, "mariadb", "mariadbd")
-
-
-@pytest.fixture(scope="session")
-def mysql() -> Iterator[DatabaseServer]:
-    """Use tables of your own."""
-    try:
-        yield from _service(DatabaseServer, "mysql")
-    except AssertionError as error:
-        if "could not be had" not in str(error) and "is not installed" not in str(error):
-            raise
-        pytest.skip(f"there is no MySQL for this machine: {error}")
-
-
-@pytest.fixture(scope="session")
-def postgresql() -> Iterator[DatabaseServer]:
-    """Use tables of your own."""
-    yield from _service(DatabaseServer, "postgresql", "pg_lsclusters")
 
 
 @pytest.fixture(params=["mariadb", "postgresql"])

@@ -13,7 +13,7 @@ import pytest
 from deadline import DEADLINE_S
 from standalone import StandaloneCluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.integration, pytest.mark.external]
 
 HOME = Path(__file__).parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "flowyarn"

@@ -38,12 +38,12 @@ def test_the_results_are_right_whatever_is_broken() -> None:
     assert Trial(1).run() == []
 
 
-@pytest.mark.slow
+@pytest.mark.external
 def test_the_results_are_right_whoever_leads() -> None:
     assert MasterTrial(1).run() == []
 
 
-@pytest.mark.slow
+@pytest.mark.external
 def test_the_copy_of_a_topic_is_right_whatever_is_broken() -> None:
     assert KafkaTrial(1).run() == []
 
@@ -81,6 +81,7 @@ def without_one_and_with_one_twice(file: Path) -> Iterator[bytes]:
 
 
 @pytest.mark.parametrize("job", JOBS)
+@pytest.mark.slow
 def test_a_single_wrong_record_is_found(job: str, tmp_path: Path) -> None:
     out = tmp_path / "out"
     program, options = PROGRAMS / job, ["--records", "3000", "--per-second", "5000"]

@@ -13,6 +13,8 @@ from checkpoint_job import *  # noqa: F403
 from flowyarn.errors import FlowyarnError
 from flowyarn_engine.checkpoint.files import files_of
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def place(bucket: str, request: pytest.FixtureRequest) -> Place:

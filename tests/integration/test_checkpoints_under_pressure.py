@@ -17,7 +17,7 @@ from flowyarn.common import Types, WatermarkStrategy
 from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
 from flowyarn.datastream.functions import CheckpointedFunction, FlatMapFunction
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 PRODUCERS = 4
 #: The limit for the records ahead of a barrier, in seconds of the sink's sleep time. A slow machine

@@ -249,6 +249,7 @@ def repeat_rows(count: int, size: int = 1000) -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("credit", ["64 kb", "1 mb"])
+@pytest.mark.slow
 def test_elements_arrive_in_order_and_complete(planes: Planes, credit: str) -> None:
     configuration = {"network.channel.credit": credit}
     producers = [
@@ -592,11 +593,10 @@ def test_a_slot_that_cannot_listen_says_so(tmp_path: Path, where: dict[str, str]
     assert len(os.listdir("/proc/self/fd")) == files
 
 
+@pytest.mark.parametrize("planes", ["tls"], indirect=True)  # on loopback, only TLS uses a port
 def test_a_slot_listens_on_ipv6(planes: Planes) -> None:
     if not socket.has_ipv6 or not Path("/proc/net/if_inet6").read_text():
-        pytest.skip("this machine has no IPv6")
-    if planes.way != "tls":
-        pytest.skip("a slot that is bound to loopback has a port only where it is encrypted")
+        pytest.skip("needs IPv6")
     address, _ = planes.fork("p", lambda plane: emit_all(plane, repeat_rows(1)), bind_host="::1")
     assert address.host == "::1"
     reader = Reader(gate(planes.here("c"), ("a", 0, address)))

@@ -469,6 +469,7 @@ class Sieve(KeyedProcessFunction):
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.slow
 def test_a_mended_job_gets_what_was_put_aside(seed: int, run_folder: Path, tmp_path: Path) -> None:
     """It is killed on the way, and has another parallelism: each record counts once."""
     rng = random.Random(seed)

@@ -23,7 +23,7 @@ from standalone import StandaloneCluster
 
 from flowyarn.client.failed_calls import find_local
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")

@@ -121,6 +121,7 @@ def test_each_row_is_read_once(seed: int, tmp_path: Path) -> None:
     check_source(source.column_names(*NAMES).build(), rows, seed)
 
 
+@pytest.mark.slow
 def test_a_growing_table_is_copied_once_though_processes_die(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:

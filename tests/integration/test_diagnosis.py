@@ -47,7 +47,7 @@ from flowyarn_engine.jobmanager import diagnosis, trends
 from flowyarn_engine.rest.listener import RestServer
 from flowyarn_engine.rest.server import create_app
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 #: What is long here; tasks report twice a second.

@@ -26,7 +26,7 @@ from flowyarn.datastream.connectors.jdbc import (
     JdbcSink,
 )
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 NUMBERS, KEYS = 2_000, 10
 PROGRAM = f"""

@@ -125,8 +125,8 @@ def test_the_second_time_nothing_is_packed(shipping: Shipping, container: Path) 
     assert not [one for one in shipping.said if one.startswith("pack")]
 
 
-@pytest.mark.skipif(not Path("/usr/bin/python3.11").exists(), reason="no Python of the system's")
-@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="its packages are of another version")
+@pytest.mark.skipif(not Path("/usr/bin/python3.11").exists(), reason="needs /usr/bin/python3.11")
+@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11 in .venv")
 def test_a_virtual_environment_of_the_systems_python(shipping: Shipping, tmp_path: Path) -> None:
     """Debian's: other folders for packages, no shared libpython, no search path of its own."""
     made = tmp_path / "made"

@@ -9,7 +9,6 @@ import re
 import signal
 import subprocess
 import sys
-import tempfile
 import textwrap
 import time
 import urllib.request
@@ -23,6 +22,7 @@ import pytest
 from deadline import DEADLINE_S
 from ports import free_port
 from processes import await_condition
+from run_directory import scratch_directory
 
 pytestmark = pytest.mark.integration
 
@@ -56,7 +56,7 @@ class Place:
         for name in ("conf", "pids", "log"):
             (folder / name).mkdir(parents=True)
         # Short, because the paths of sockets below it must be.
-        self.temporary = Path(tempfile.mkdtemp(prefix="fy-", dir="/tmp"))
+        self.temporary = scratch_directory()
         self.rest = f"http://127.0.0.1:{free_port()}"
         (folder / "conf" / "flow-conf.yaml").write_text(
             f"jobmanager.rpc.port: {free_port()}\nrest.port: {self.rest.rsplit(':')[-1]}\n"

@@ -11,7 +11,7 @@ from file_format_cases import CASES, check, write_compacted
 
 from flowyarn.connectors.files import filesystems as fs
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 @pytest.fixture(params=["disk", "s3"])

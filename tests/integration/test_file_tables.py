@@ -29,6 +29,7 @@ def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
 
 
 @pytest.mark.parametrize("form", FORMATS)
+@pytest.mark.slow
 def test_columns_are_in_the_names_of_folders(form: str, tmp_path: Path) -> None:
     tables = environment()
     tables.execute_sql(f"""
@@ -197,6 +198,7 @@ def test_small_files_become_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("more", ["", ", 'auto-compaction' = 'true'"])
+@pytest.mark.slow
 def test_a_partition_is_overwritten(more: str, tmp_path: Path) -> None:
     """Those that are written, whose place is taken at the end only; and the one that is named."""
     tables = environment()
@@ -251,6 +253,7 @@ def test_who_cannot_overwrite(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("compaction", ["false", "true"])
+@pytest.mark.slow
 def test_a_file_says_that_a_partition_is_complete(compaction: str, tmp_path: Path) -> None:
     """Nothing is written behind it, also if the job fails meanwhile."""
     out, failed = tmp_path / "out", tmp_path / "failed"

@@ -69,6 +69,7 @@ def history_server(archived: tuple[Path, str, str], tmp_path: Path) -> Iterator[
         assert server.wait(DEADLINE_S) == 0
 
 
+@pytest.mark.external
 def test_a_history_server_shows_them_with_the_same_page(
     archived: tuple[Path, str, str], history_server: int, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -326,7 +326,8 @@ def test_a_table_is_followed_as_it_grows(metastore: MetastoreServer, folder: Pat
 def test_delta_tables_are_found_by_their_names(
     metastore: MetastoreServer, tables: TableEnvironment, folder: Path
 ) -> None:
-    deltalake = pytest.importorskip("deltalake")
+    import deltalake
+
     deltalake.write_deltalake(str(folder / "t"), pa.table({"id": [1, 2], "k": ["a", "b"]}))
     database = metastore.new_database(folder)
     # As Spark describes them: the columns are in the table's own log.

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 from hive import MetastoreServer
-from services import service_folder
 
 from flowyarn.deployment.yarn.application_tokens import metastore_tokens
 from flowyarn.errors import AuthenticationError
@@ -18,16 +17,13 @@ from flowyarn.hadoop.metastore_tokens import new_token, renew_token
 from flowyarn.hadoop.metastore_types import Database
 from flowyarn.hadoop.tokens import FILE_VARIABLE, Credentials
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.external]
 
 
 @pytest.fixture(scope="module")
 def server(realm: Path) -> Iterator[MetastoreServer]:
-    with service_folder() as folder:
-        server = MetastoreServer("hive-metastore", folder)
-        server.start(f"--kerberos={realm}")
+    with MetastoreServer.running("hive-metastore", f"--kerberos={realm}") as server:
         yield server
-        server.stop()
 
 
 def test_by_ticket_and_by_token(

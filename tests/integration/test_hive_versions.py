@@ -34,7 +34,7 @@ from flowyarn_engine.entrypoint.yarn_metastore_token import keep_metastore_token
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.slow,
+    pytest.mark.external,
     pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg"),
 ]
 
@@ -47,7 +47,7 @@ SERVERS = [
     pytest.param(
         (version, has_kerberos),
         id=f"{version}-{'kerberos' if has_kerberos else 'plain'}",
-        marks=() if (version, has_kerberos) in IN_CI else pytest.mark.on_request,
+        marks=() if (version, has_kerberos) in IN_CI else pytest.mark.extended,
     )
     for version in VERSIONS
     for has_kerberos in (False, True)
@@ -234,7 +234,7 @@ def test_dead_servers_are_passed_over(server: MetastoreServer) -> None:
         assert "default" in client.databases()
 
 
-@pytest.mark.parametrize("has_keytab", [False, pytest.param(True, marks=pytest.mark.on_request)])
+@pytest.mark.parametrize("has_keytab", [False, pytest.param(True, marks=pytest.mark.extended)])
 def test_a_token_ends_unless_the_job_manager_keeps_it_good(
     has_keytab: bool,
     request: pytest.FixtureRequest,
@@ -244,7 +244,7 @@ def test_a_token_ends_unless_the_job_manager_keeps_it_good(
 ) -> None:
     settings = server.client.settings
     if not settings.principal:
-        pytest.skip("there are no tokens without Kerberos")
+        pytest.skip("needs a Metastore with Kerberos")
     if not has_keytab and "4.0.1" not in request.node.name:
         reason = "Hive 2.3.9 and 3.1.3 answer a renewal with a later end, but do not store it"
         request.applymarker(pytest.mark.xfail(reason=reason, raises=AuthenticationError))

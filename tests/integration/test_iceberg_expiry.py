@@ -24,6 +24,7 @@ from flowyarn.system.clock import SystemClock
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg"),
+    pytest.mark.slow,
 ]
 
 NO_HISTORY = {"history.expire.max-snapshot-age-ms": "0"}

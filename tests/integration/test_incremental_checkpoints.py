@@ -24,7 +24,7 @@ from flowyarn.datastream.state import ListStateDescriptor, ValueStateDescriptor
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint.shared import needed_by
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 NUMBERS, KEYS = 40_000, 4_000
 END = 1 << 40

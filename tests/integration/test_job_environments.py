@@ -14,7 +14,7 @@ import pytest
 from deadline import DEADLINE_S
 from processes import await_condition
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 FLOW = [sys.executable, "-m", "flowyarn.cli.main"]
 JOB = """
@@ -151,8 +151,8 @@ def test_archives_of_several_kinds(flow: Flow) -> None:
     assert "the archive b.zip cannot be unpacked" in err
 
 
-@pytest.mark.skipif(not Path("/usr/bin/python3.11").exists(), reason="no other Python here")
-@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="no other Python of this version here")
+@pytest.mark.skipif(not Path("/usr/bin/python3.11").exists(), reason="needs /usr/bin/python3.11")
+@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11 in .venv")
 def test_an_interpreter_of_the_nodes_without_any_packages(flow: Flow) -> None:
     body = "import numpy; return sys.executable, sys.version_info[:2]"
     assert found(flow.run(body, "-pyexec", "/usr/bin/python3.11")) == str(

@@ -15,7 +15,7 @@ import pytest
 from deadline import DEADLINE_S
 from ports import free_port
 from processes import await_condition
-from services import Service, service_folder
+from services import Service
 from standalone import StandaloneCluster
 
 from flowyarn.common import Encoder, Types
@@ -111,6 +111,7 @@ class HaltingSink(FileSink):
         return HaltingCommitter(None)
 
 
+@pytest.mark.slow
 def test_a_job_in_batch_mode_shows_its_results_once(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -170,6 +171,7 @@ env.execute("followed")
 """
 
 
+@pytest.mark.slow
 def test_flow_run_stays_attached_and_says_what_happened(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -232,13 +234,11 @@ def test_what_is_wrong_with_the_folder_is_said(
 
 @pytest.fixture(scope="module")
 def zookeeper() -> Iterator[Service]:
-    with service_folder() as folder:
-        service = Service("zookeeper", folder)
-        service.start()
+    with Service.running("zookeeper") as service:
         yield service
-        service.stop()
 
 
+@pytest.mark.external
 def test_two_clusters_do_not_take_turns_with_the_jobs(
     zookeeper: Service, start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -263,6 +263,7 @@ def test_two_clusters_do_not_take_turns_with_the_jobs(
     assert second.job_manager.poll() is None
 
 
+@pytest.mark.external
 def test_one_that_stands_by_takes_over(
     zookeeper: Service, start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:

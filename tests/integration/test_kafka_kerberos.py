@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.util
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -28,13 +27,9 @@ from flowyarn.datastream.connectors.kafka import (
 )
 from flowyarn.errors import ConfigurationError, InputError
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.external]
 
 SASL = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "GSSAPI"}
-
-
-#: What commits transactions needs it.
-HAS_GSSAPI = importlib.util.find_spec("gssapi") is not None
 
 
 def client_has_kerberos() -> bool:
@@ -64,16 +59,17 @@ def test_a_ticket_by_keytab(realm: Path, tickets: Path) -> None:
     assert "nobody" in str(raised.value.detail)
 
 
-@pytest.mark.skipif(client_has_kerberos(), reason="this client knows Kerberos")
+@pytest.mark.skipif(client_has_kerberos(), reason="needs a Kafka client without Kerberos")
 def test_a_client_without_kerberos_says_what_to_do() -> None:
     with pytest.raises(ConfigurationError, match="GSSAPI") as raised:
         make_client(Consumer, {"group.id": "any", **SASL})
     assert "--no-binary confluent-kafka" in str(raised.value.hint)
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def kafka_of_realm(realm: Path) -> Iterator[tuple[KafkaServer, dict[str, str]]]:
     """A broker, and a user's properties."""
+    assert client_has_kerberos(), "run these tests with scripts/test --suite kafka-gssapi"
     with service_folder() as folder:
         server = KafkaServer("kafka", folder)
         properties = server.trust(realm)
@@ -82,7 +78,7 @@ def kafka_of_realm(realm: Path) -> Iterator[tuple[KafkaServer, dict[str, str]]]:
         server.stop()
 
 
-@pytest.mark.skipif(not HAS_GSSAPI, reason="needs the package gssapi: see docs/guides/kafka.md")
+@pytest.mark.kafka_gssapi
 def test_who_commits_logs_in(kafka_of_realm: tuple[KafkaServer, dict[str, str]]) -> None:
     _, properties = kafka_of_realm
     client = TransactionClient(KafkaCoordinators(client_properties(properties)))
@@ -90,10 +86,7 @@ def test_who_commits_logs_in(kafka_of_realm: tuple[KafkaServer, dict[str, str]])
     client.close()
 
 
-@pytest.mark.skipif(
-    not (HAS_GSSAPI and client_has_kerberos()),
-    reason="needs confluent-kafka built with Kerberos, and gssapi: see docs/guides/kafka.md",
-)
+@pytest.mark.kafka_gssapi
 @pytest.mark.parametrize("has_ticket", [False, True], ids=["by keytab", "by ticket"])
 def test_from_kafka_to_kafka(
     kafka_of_realm: tuple[KafkaServer, dict[str, str]], has_ticket: bool

@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 from deadline import DEADLINE_S
 from hadoop import wait_until
-from kdc import REALM, HadoopError, Kdc
+from kdc import REALM, Kdc
+from requirements import require
 
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.skein_client import SkeinDriver
@@ -22,15 +23,16 @@ from flowyarn.errors import AuthenticationError, ClusterError, ConfigurationErro
 from flowyarn.hadoop import gssapi, kerberos
 
 # skein leaves a file open where its JVM does not start.
-pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+pytestmark = [
+    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
+    pytest.mark.external,
+]
 
 
 @pytest.fixture(scope="module")
 def kdc(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Kdc]:
-    try:
-        started = Kdc(tmp_path_factory.mktemp("kerberos"))
-    except HadoopError as error:
-        pytest.skip(str(error))
+    require("krb5kdc", "kadmin.local", "kinit")
+    started = Kdc(tmp_path_factory.mktemp("kerberos"))
     yield started
     started.stop()
 

@@ -32,6 +32,7 @@ from flowyarn.table import StreamTableEnvironment
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg"),
+    pytest.mark.slow,
 ]
 
 SCHEMA = pa.schema([("part", pa.string()), ("ms", pa.int64()), ("ts", pa.timestamp("us"))])

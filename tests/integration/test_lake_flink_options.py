@@ -27,6 +27,7 @@ from flowyarn.table import EnvironmentSettings, TableEnvironment
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg"),
+    pytest.mark.slow,
 ]
 
 

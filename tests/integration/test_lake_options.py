@@ -27,6 +27,7 @@ from flowyarn.testing import check_sink
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg"),
+    pytest.mark.slow,
 ]
 
 

@@ -12,7 +12,7 @@ from flowyarn.common.watermark_strategy import TimestampAssigner, WatermarkStrat
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.functions import SourceFunction
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 class Itself(TimestampAssigner):

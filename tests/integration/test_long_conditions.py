@@ -12,6 +12,8 @@ from flowyarn.errors import FlowyarnError
 from flowyarn.table import EnvironmentSettings, StreamTableEnvironment, Table
 from flowyarn.table.expressions import and_, col
 
+pytestmark = pytest.mark.slow
+
 #: More than Python's limit of recursion.
 MANY = range(1100)
 NONE_OF = " AND ".join(f"t.x <> {number}" for number in MANY)

@@ -19,6 +19,7 @@ import psutil
 import pytest
 from deadline import DEADLINE_S, HOUR_S
 from processes import await_condition, children
+from run_directory import scratch_directory
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn.datastream import StreamExecutionEnvironment
@@ -268,8 +269,7 @@ def test_a_killed_program_takes_its_processes_with_it() -> None:
         env.from_collection([1, 2]).map(lambda n: print("runs") or time.sleep(3600)).print()
         env.execute()
     """
-    folder = Path(f"/tmp/fy-{os.getpid()}")  # short: sockets have their paths below it
-    folder.mkdir()
+    folder = scratch_directory()
     environ = {**os.environ, "TMPDIR": str(folder)}
     with subprocess.Popen(
         [sys.executable, "-c", textwrap.dedent(program)],

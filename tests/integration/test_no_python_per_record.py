@@ -45,7 +45,7 @@ from flowyarn_engine.network import pace
 from flowyarn_engine.operators.functions import function_operator
 from flowyarn_engine.taskmanager import caution
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 FEW, MANY = 50_000, 300_000
 #: Work per batch adds up to 0.01 (CSV is read in blocks of 1 MiB), and thread scheduling varies

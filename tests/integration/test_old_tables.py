@@ -28,7 +28,7 @@ from flowyarn.table.sinks import CsvTableSink, WriteMode
 from flowyarn.table.sources import CsvTableSource
 from flowyarn.table.window import Over, Tumble
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 INT, STRING = DataTypes.INT(), DataTypes.STRING()
 

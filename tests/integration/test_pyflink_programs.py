@@ -16,7 +16,7 @@ import pytest
 from kafka_server import KafkaServer
 from standalone import StandaloneCluster
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 PROGRAMS = Path(__file__).with_name("pyflink_programs")
 

@@ -179,6 +179,7 @@ def test_a_query_of_kafka(
     assert sorted(list(row["$Row"]) for row in kept_rows(kept, "alerts")) == sorted(live)
 
 
+@pytest.mark.slow
 def test_a_version_takes_the_jobs_place_or_the_old_one_goes_on(
     start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:

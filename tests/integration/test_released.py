@@ -14,7 +14,7 @@ import pytest
 from packaging.metadata import Metadata
 from ports import free_port
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(1_200)]
+pytestmark = [pytest.mark.integration, pytest.mark.external]
 
 HOME = Path(__file__).parents[2]
 

@@ -22,7 +22,7 @@ from flowyarn_engine.rest import listener
 from flowyarn_engine.rest.listener import RestServer
 from flowyarn_engine.rpc.certificates import certificates_of
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 LARGE = b"x" * (32 << 20)
 

@@ -31,7 +31,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 from tests.unit.engine.checkpoint.watched import WatchedJob
 from tests.unit.engine.jobmanager.graphs import graph, vertex_id
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.external]
 
 #: What would run if a page took it for HTML.
 EVIL = "clicks <img src=x onerror='window.hacked=1'> & <script>window.hacked=1</script>"

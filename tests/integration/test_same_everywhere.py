@@ -41,7 +41,7 @@ from flowyarn.datastream.window import (
     TumblingEventTimeWindows,
 )
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 Env = StreamExecutionEnvironment
 READINGS = [(f"sensor_{n % 7}", n * 700, float(n * 37 % 101)) for n in range(500)]

@@ -29,7 +29,7 @@ from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
 from flowyarn.datastream.formats.csv import CsvReaderFormat, CsvSchema
 from flowyarn.datastream.formats.parquet import ParquetBulkWriters, ParquetColumnarRowInputFormat
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 Env = StreamExecutionEnvironment
 Program = Callable[[Env], DataStream]

@@ -21,7 +21,7 @@ from flowyarn.common import Instant, Row, Types
 from flowyarn.datastream import DataStream, KeyedProcessFunction, StreamExecutionEnvironment
 from flowyarn.datastream.state import ValueStateDescriptor
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 Env = StreamExecutionEnvironment
 Program = Callable[[Env], DataStream]

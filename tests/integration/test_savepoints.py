@@ -202,6 +202,7 @@ def test_a_running_job_gets_another_parallelism(
 
 
 @pytest.mark.parametrize("source", [NumberSequenceSource, EndlessNumbers])
+@pytest.mark.slow
 def test_a_job_without_an_interval_moves_too(
     start_cluster: Callable[..., Any], tmp_path: Path, source: type[NumberSequenceSource]
 ) -> None:

@@ -19,7 +19,7 @@ from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
 from flowyarn.datastream.functions import KeyedProcessFunction
 from flowyarn.datastream.state import ValueStateDescriptor
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 NUMBERS, KEYS = 60_000, 16
 

@@ -32,6 +32,7 @@ import stranger
 from deadline import DEADLINE_S
 from ports import free_port
 from processes import await_condition
+from run_directory import scratch_directory
 from stranger import as_stranger
 
 from flowyarn.client.program import check_interpreter
@@ -291,6 +292,7 @@ def test_large_bodies_take_no_memory(cluster: Cluster) -> None:
     assert manager.memory_info().rss < before + (16 << 20)
 
 
+@pytest.mark.slow
 def test_idle_connections_keep_nobody_out(cluster: Cluster) -> None:
     holder = threading.Thread(
         target=as_stranger, args=(stranger.hold, cluster.rest, b"GET /jobs HT", 1500, 3)
@@ -309,7 +311,6 @@ class _Careless(http.client.HTTPConnection):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
 def test_ten_thousand_strange_requests_are_no_failure_of_the_server(cluster: Cluster) -> None:
     """No answer is a 500, whoever asks: these come from the owner, who is let further in."""
     templates = [
@@ -454,8 +455,7 @@ def _leave(path: str, text: str) -> None:
 @pytest.fixture
 def shared(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """The working folder, to which all may write, as to /tmp; a stranger's modules lie there."""
-    folder = Path(f"/tmp/fy-shared-{os.getpid()}")
-    folder.mkdir()
+    folder = scratch_directory()
     folder.chmod(0o1777)
     for name in ("flowyarn", "flowyarn_engine", "grpc", "pip", "yaml"):
         as_stranger(_leave, f"{folder}/{name}.py", "import os; os._exit(99)")

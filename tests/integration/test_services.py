@@ -16,7 +16,7 @@ from ports import free_port
 from services import SERVICES, Service, service_folder
 from stranger import as_stranger
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.external]
 
 
 def _logs_in(port: int, user: str) -> str:
@@ -39,7 +39,7 @@ def test_nobody_runs_commands_by_the_database(postgresql: DatabaseServer) -> Non
         postgresql.query("COPY said FROM PROGRAM 'id'")
 
 
-@pytest.mark.skipif(os.getuid() != 0, reason="an ordinary user's servers are that user's")
+@pytest.mark.skipif(os.getuid() != 0, reason="needs root")
 def test_no_server_has_rights_of_roots(postgresql: DatabaseServer, redis: Service) -> None:
     for server in (postgresql, redis):
         process = psutil.Process(int((server.folder / "pid").read_text()))

@@ -38,9 +38,7 @@ from flowyarn.table import DataTypes, EnvironmentSettings, TableEnvironment
 
 pytestmark = [
     pytest.mark.integration,
-    pytest.mark.slow,
-    pytest.mark.on_request,
-    pytest.mark.timeout(600),
+    pytest.mark.extended,
     pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg"),
 ]
 
@@ -53,6 +51,13 @@ KEYS = ("plain", "a b/c%=ü", None)
 COUNT = 60_000
 #: Older than what Spark's cleaning spares by default: 3 days in Iceberg, 7 in Delta.
 OLD_S = 8 * 24 * 60 * 60
+
+
+@pytest.fixture(scope="module")
+def metastore() -> Iterator[MetastoreServer]:
+    """A Metastore that lives as long as the Spark session."""
+    with MetastoreServer.running("hive-metastore") as server:
+        yield server
 
 
 @pytest.fixture(scope="module")

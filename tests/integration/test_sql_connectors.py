@@ -149,11 +149,13 @@ def test_rows_of_a_database_are_written_replaced_and_deleted(database: DatabaseS
     assert list(map(tuple, found)) == [(2, 21), (1, 10)]
 
 
-@pytest.mark.parametrize("name", ["elasticsearch-7", "opensearch"])
+@pytest.mark.parametrize(
+    ("name", "fixture"), [("elasticsearch-7", "elasticsearch"), ("opensearch", "opensearch")]
+)
 def test_documents_are_written_replaced_and_deleted(
-    name: str, request: pytest.FixtureRequest
+    name: str, fixture: str, request: pytest.FixtureRequest
 ) -> None:
-    server: SearchServer = request.getfixturevalue(name.removesuffix("-7"))
+    server: SearchServer = request.getfixturevalue(fixture)
     index = server.new_index(n="long")
     tables = session()
     tables.execute_sql(f"""

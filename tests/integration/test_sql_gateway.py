@@ -18,6 +18,7 @@ import pytest
 from deadline import DEADLINE_S
 from ports import free_port
 from processes import await_condition
+from requirements import require_java
 from standalone import StandaloneCluster
 
 pytestmark = pytest.mark.integration
@@ -143,7 +144,9 @@ def test_what_is_wrong_is_said(gateway: Gateway) -> None:
         gateway.ask("POST", "/sessions/unknown/heartbeat", {})
 
 
+@pytest.mark.external
 def test_flinks_jdbc_driver(gateway: Gateway) -> None:
+    require_java()
     jars = CACHE / "jdbc"
     if not jars.exists():
         partial = jars.with_name(f"jdbc-{os.getpid()}")
@@ -197,12 +200,13 @@ def python_for_dbt() -> str | None:
     return next(runs, None)
 
 
+@pytest.mark.external
 def test_dbt(gateway: Gateway, tmp_path: Path) -> None:
     dbt = CACHE / "dbt" / "bin" / "dbt"
     if not dbt.exists():
         python = python_for_dbt()
         if python is None:
-            pytest.skip("dbt 1.3 needs Python 3.10 or older, and there is none")
+            pytest.skip("needs Python 3.10 or older for dbt 1.3")
         subprocess.run([python, "-m", "venv", "--clear", str(CACHE / "dbt")], check=True)
         install = [str(dbt.with_name("pip")), "install", "-q", "dbt-flink-adapter==1.3.11"]
         subprocess.run(install, check=True, timeout=300)

@@ -63,6 +63,7 @@ def rows(table: Table) -> list[tuple[Any, ...]]:
         (True, "t", {1: [3, 12], 2: [3], 4: [3]}, {1: [7, 28], 4: [7]}),
     ],
 )
+@pytest.mark.slow
 def test_windows_of_rows(
     tmp_path: Path, parallelism: int, batch: bool, time: str, pairs: Any, triples: Any
 ) -> None:

@@ -3,12 +3,12 @@
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from requirements import require
 
 ROOT = Path(__file__).parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "flowyarn"
@@ -59,9 +59,10 @@ def test_mypy_finds_mistakes_and_nothing_else(tmp_path: Path) -> None:
     assert found == expected, checked.stdout + checked.stderr
 
 
-@pytest.mark.skipif(shutil.which("npm") is None, reason="pyright is installed by npm")
+@pytest.mark.external
 def test_pyright_finds_the_same_mistakes(tmp_path: Path) -> None:
     """Editors ask pyright, too."""
+    require("npm")
     pyright = CACHE / PYRIGHT / "node_modules" / ".bin" / "pyright"
     if not pyright.exists():
         subprocess.run(["npm", "install", "--prefix", CACHE / PYRIGHT, PYRIGHT], check=True)

@@ -22,7 +22,7 @@ from flowyarn.datastream.connectors.source_reader import (
 from flowyarn.datastream.connectors.split_assigner import FixedSplitEnumerator
 from flowyarn.records.batch import RecordBatch
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 #: The fast source needs half a second for so many records: the first comparison comes before.
 DRIFT_MS = 500_000

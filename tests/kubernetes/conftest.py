@@ -1,4 +1,4 @@
-"""A cluster of real pods: `scripts/test --kubernetes` brings Kubernetes up on this machine."""
+"""A cluster of real pods. `scripts/test --suite kubernetes` starts Kubernetes on this machine."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from kubernetes_cluster import Kubernetes, kubectl
 def allowed() -> None:
     """The JobManager's account, as the guide has it."""
     if "FLOW_POD_TEMPLATE" not in os.environ:
-        pytest.fail("there is no Kubernetes here: run scripts/test --kubernetes")
+        pytest.fail("there is no Kubernetes here: run scripts/test --suite kubernetes")
     kubectl("apply", "-f", str(Path(__file__).parents[2] / "examples/kubernetes/rbac.yaml"))
 
 

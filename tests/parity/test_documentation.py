@@ -111,6 +111,7 @@ def test_a_table_that_is_written(env, parallelism, capfd) -> None:
 
 
 @pytest.mark.parametrize("form", ["csv", "parquet"])
+@pytest.mark.slow
 def test_tables_in_files(env, collect, tmp_path, form) -> None:
     tables = StreamTableEnvironment.create(env)
     columns = f"(a BIGINT, b STRING) WITH ('connector'='filesystem', 'path'='{tmp_path}/t'"

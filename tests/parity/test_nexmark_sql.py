@@ -21,6 +21,8 @@ from flowyarn.common.types import RowKind
 from flowyarn.table import DataTypes, EnvironmentSettings, TableEnvironment
 from flowyarn.table.udf import udf
 
+pytestmark = pytest.mark.slow
+
 BIDS, AUCTIONS, PEOPLE = 3000, 120, 60
 START = datetime.datetime(2026, 1, 1, 5)
 

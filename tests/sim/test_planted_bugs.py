@@ -13,6 +13,7 @@ BUGS = PLANTED_BUGS | CHECKPOINT_BUGS
 
 
 @pytest.mark.parametrize("bug", BUGS)
+@pytest.mark.slow
 def test_it_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*BUGS[bug])
     for seed in range(SEEDS):

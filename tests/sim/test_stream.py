@@ -23,6 +23,7 @@ def test_whatever_happens_each_record_is_committed_once(seed: int) -> None:
 
 
 @pytest.mark.parametrize("bug", STREAM_BUGS)
+@pytest.mark.slow
 def test_a_planted_bug_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*STREAM_BUGS[bug])
     for seed in range(200):

@@ -208,7 +208,7 @@ def test_a_deposed_leader_changes_nothing(place: Place) -> None:
 
 def test_a_deposed_leader_deletes_nothing(place: Place) -> None:
     if isinstance(place.files, ObjectFiles):
-        pytest.skip("an object store refuses nothing: one JobManager only")
+        pytest.skip("needs atomic renames, which object stores lack")
     old = place.submitted()
     place.take(old, 1)
     place.take(old, 2)
@@ -274,7 +274,7 @@ def test_a_shared_file_goes_with_the_last_checkpoint_that_has_it(place: Place) -
 
 def test_a_deposed_leader_deletes_no_shared_file(place: Place) -> None:
     if isinstance(place.files, ObjectFiles):
-        pytest.skip("an object store refuses nothing: one JobManager only")
+        pytest.skip("needs atomic renames, which object stores lack")
     old = place.submitted()
     old.make_folder(1)
     old.publish(1, sharing(1))

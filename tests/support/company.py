@@ -13,12 +13,13 @@ import secrets
 import shutil
 import signal
 import subprocess
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from hadoop import Hadoop, User, run_tool
+from hadoop import Hadoop, User, run_tool, running_cluster
+from requirements import require
+from run_directory import scratch_directory
 
 SIZES = ("-jm", "768", "-tm", "512")
 JOB_SIZES = ("-yjm", "768", "-ytm", "512")
@@ -115,7 +116,7 @@ def _active(states: str) -> str:
 @contextmanager
 def running_company(*kind: str) -> Iterator[Company]:
     """A cluster of its own, with these options of `scripts/hadoop start`."""
-    folder = Path(tempfile.mkdtemp(prefix="fy-co-", dir="/tmp"))
+    folder = scratch_directory()
     try:
         if there := os.environ.get("FLOWYARN_E2E_COMPANY"):
             yield Company(
@@ -125,13 +126,9 @@ def running_company(*kind: str) -> Iterator[Company]:
             )
             return
         home = folder / "hadoop"
-        try:
-            started = run_tool("start", "--home", home, *kind)
-            assert started.returncode == 0, started.stderr
+        require("krb5kdc", "kadmin.local", "kinit")
+        with running_cluster(home, *kind):
             yield Company(home, folder / "users", folder / "cache")
-        finally:
-            stopped = run_tool("stop", "--home", home)
-        assert stopped.returncode == 0, stopped.stderr
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 

@@ -14,17 +14,22 @@ import time
 import urllib.request
 import uuid
 import xml.etree.ElementTree as ElementTree
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import psutil
 from deadline import DEADLINE_S
+from ports import free_port
+from startup import start_server
 
 if TYPE_CHECKING:
     from fsspec import AbstractFileSystem
 
 TOOL = Path(__file__).parents[2] / "scripts" / "hadoop"
+#: The number of consecutive ports that a cluster uses.
+PORT_COUNT = 15
 ENDED = ("FINISHED", "FAILED", "KILLED")
 #: Whom tests are unless they say so: what this one runs is on HDFS and on the nodes by then.
 ACCOUNT = "alice"
@@ -40,6 +45,24 @@ def run_tool(*arguments: object, **environ: str) -> subprocess.CompletedProcess[
         text=True,
         timeout=400,
     )
+
+
+@contextmanager
+def running_cluster(home: Path, *options: str) -> Iterator[None]:
+    """Run the cluster of `scripts/hadoop start` for the duration of a `with` block."""
+
+    def start() -> subprocess.CompletedProcess[str]:
+        if home.exists():  # after a failed attempt
+            run_tool("stop", "--home", home)
+        # Clusters that start at the same time would both choose Hadoop's default ports.
+        return run_tool("start", "--home", home, "--ports-from", free_port(PORT_COUNT), *options)
+
+    try:
+        start_server("Hadoop", start)
+        yield
+    finally:
+        stopped = run_tool("stop", "--home", home)
+    assert stopped.returncode == 0, stopped.stderr
 
 
 def wait_until(condition: Callable[[], T], what: str, timeout: float = DEADLINE_S) -> T:
@@ -88,7 +111,7 @@ class User:
         return self.folder / "work"
 
     def new_url(self) -> str:
-        """The URL of something on HDFS that is not there yet, even when a test is rerun."""
+        """The URL of something on HDFS that is not there yet."""
         return f"{self.hadoop.default_fs}/user/{self.name}/{uuid.uuid4().hex}"
 
     def flow(self, *arguments: object, **options: Any) -> subprocess.CompletedProcess[str]:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
+from deadline import DEADLINE_S
 from services import Service
 
 
@@ -79,7 +80,7 @@ class KafkaServer(Service):
         # Some tests write records that are decades old.
         wanted = NewTopic(name, partitions, self._replicas, config={"retention.ms": "-1", **config})
         try:
-            self.admin.create_topics([wanted])[name].result(20)
+            self.admin.create_topics([wanted])[name].result(DEADLINE_S)
         except KafkaException as error:
             # The client drops the first server that it asked when it learns who the others are.
             if error.args[0].code() != KafkaError._DESTROY_BROKER:
@@ -96,7 +97,7 @@ class KafkaServer(Service):
         producer = Producer({"bootstrap.servers": self.address, **settings})
         for value in values:
             producer.produce(topic, value, **fields)
-        assert producer.flush(60) == 0
+        assert producer.flush(DEADLINE_S) == 0
 
     def read(self, topic: str) -> list[Any]:
         """The committed messages, each partition's in order; up to the first open transaction."""
@@ -108,10 +109,10 @@ class KafkaServer(Service):
             "auto.offset.reset": "error",
         }
         consumer = Consumer({"bootstrap.servers": self.address, **settings})
-        partitions = consumer.list_topics(topic, 10).topics[topic].partitions
+        partitions = consumer.list_topics(topic, DEADLINE_S).topics[topic].partitions
         consumer.assign([TopicPartition(topic, number, 0) for number in partitions])
         messages, ended = [], 0
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + DEADLINE_S
         while ended < len(partitions):
             assert time.monotonic() < deadline, f"Kafka tells no end of {topic}"
             for message in consumer.consume(1000, 1):
@@ -129,7 +130,7 @@ class KafkaServer(Service):
 
         consumer = Consumer({"bootstrap.servers": self.address, "group.id": group})
         wanted = [TopicPartition(topic, number) for number in range(partitions)]
-        offsets = [one.offset for one in consumer.committed(wanted, timeout=10)]
+        offsets = [one.offset for one in consumer.committed(wanted, timeout=DEADLINE_S)]
         consumer.close()
         return offsets
 

@@ -7,16 +7,16 @@ import subprocess
 import sys
 from pathlib import Path
 
+from deadline import DEADLINE_S
 from hadoop import wait_until
 from ports import free_port
 
 sys.path.append(str(Path(__file__).parents[2] / "scripts"))
 
-from hadoop_cluster.errors import HadoopError
 from hadoop_cluster.home import Home, Settings
 from hadoop_cluster.kerberos import REALM, Realm
 
-__all__ = ["REALM", "HadoopError", "Kdc"]
+__all__ = ["REALM", "Kdc"]
 
 
 class Kdc:
@@ -36,7 +36,7 @@ class Kdc:
             self.realm.server(home.path / "run"), env=self.environ, stderr=subprocess.DEVNULL
         )
         cache = f"FILE:{folder}/first"
-        wait_until(lambda: self.log_in("alice", cache) == 0, "the KDC serves", timeout=20)
+        wait_until(lambda: self.log_in("alice", cache) == 0, "the KDC serves", timeout=DEADLINE_S)
 
     def log_in(self, user: str, cache: str, *options: str) -> int:
         """`kinit`, into a cache of tickets. Returns: its exit code."""

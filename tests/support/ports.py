@@ -10,14 +10,19 @@ import socket
 _RANGE = range(12_000, 32_000)
 
 
-def free_port() -> int:
-    """A port of 127.0.0.1 that nothing listens on."""
+def free_port(count: int = 1) -> int:
+    """Return the first of `count` consecutive unused ports of 127.0.0.1."""
     while True:
-        port = random.choice(_RANGE)
-        with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-            return port
+        first = random.choice(_RANGE)
+        if all(_is_free(port) for port in range(first, first + count)):
+            return first
+
+
+def _is_free(port: int) -> bool:
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+        return True

@@ -7,19 +7,22 @@ import os
 import shutil
 import signal
 import subprocess
-import tempfile
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from subprocess import CompletedProcess
+from typing import Any, Self
 from uuid import uuid4
 
 import psutil
+from deadline import DEADLINE_S
 from ports import free_port
 from processes import await_condition
+from run_directory import scratch_directory
+from startup import start_server
 
 SERVICES = Path(__file__).parents[2] / "scripts" / "services"
 
@@ -30,7 +33,7 @@ def service_folder() -> Iterator[Path]:
 
     Root's servers run with accounts of their own, to whom `tmp_path` and `TMPDIR` are closed.
     """
-    folder = Path(tempfile.mkdtemp(prefix="fy-services-", dir="/tmp"))
+    folder = scratch_directory()
     folder.chmod(0o711)
     try:
         yield folder
@@ -50,14 +53,27 @@ class Service:
     """
 
     def __init__(self, name: str, folder: Path) -> None:
-        self.port = free_port()
+        self.port = free_port(count=3)
         self.folder = folder / name
         self._name = name
+        self._has_started = False
         self._environ = {
             **os.environ,
             "FLOW_SERVICES_DIR": str(folder),
             "FLOW_SERVICES_PORT": str(self.port),
         }
+
+    @classmethod
+    @contextmanager
+    def running(cls, name: str, *flags: str) -> Iterator[Self]:
+        """Run a new server in a new directory for the duration of a `with` block."""
+        with service_folder() as folder:
+            server = cls(name, folder)
+            server.start(*flags)
+            try:
+                yield server
+            finally:
+                server.stop()
 
     def start(self, *flags: str, **settings: str) -> str:
         """Start it, and return what the user is told.
@@ -66,7 +82,11 @@ class Service:
             flags: of `scripts/services start`.
             settings: variables of the environment, for this command only.
         """
-        return self._run("start", *flags, **settings).stdout
+        if self._has_started:  # a restart is part of the test, so it is not retried
+            return self._run("start", *flags, **settings).stdout
+        result = start_server(self._name, lambda: self._script("start", *flags, **settings))
+        self._has_started = True
+        return result.stdout
 
     def stop(self) -> None:
         self._run("stop")
@@ -96,11 +116,12 @@ class Service:
     def _started(self) -> int:
         return int((self.folder / "pid").read_text())
 
-    def _run(self, action: str, *flags: str, **settings: str) -> subprocess.CompletedProcess[str]:
+    def _script(self, action: str, *flags: str, **settings: str) -> CompletedProcess[str]:
         command = [str(SERVICES), action, self._name, *flags]
-        done = subprocess.run(
-            command, env=self._environ | settings, capture_output=True, text=True, timeout=300
-        )
+        return subprocess.run(command, env=self._environ | settings, capture_output=True, text=True)
+
+    def _run(self, action: str, *flags: str, **settings: str) -> CompletedProcess[str]:
+        done = self._script(action, *flags, **settings)
         assert done.returncode == 0, done.stdout + done.stderr
         assert "does not run" not in done.stdout, f"{self._name} is gone, or was not found"
         return done
@@ -130,7 +151,7 @@ class SearchServer(Service):
             method=method,
         )
         try:
-            with urllib.request.urlopen(request, timeout=60) as answer:
+            with urllib.request.urlopen(request, timeout=DEADLINE_S) as answer:
                 return json.loads(answer.read())
         except urllib.error.HTTPError as error:
             with error:

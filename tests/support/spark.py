@@ -12,6 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
+from requirements import require_java
+
 VERSION: Final = "3.5.5"
 _PACKAGES: Final = (
     f"org.apache.spark:spark-hive_2.12:{VERSION}",
@@ -49,6 +51,7 @@ def running_spark(folder: Path, metastore_port: int) -> Iterator[Spark]:
         folder: for its log and temporary files.
         metastore_port: of the Hive Metastore that knows the Iceberg tables.
     """
+    require_java()
     settings = {
         "master": "local[2]",
         "ui.enabled": "false",

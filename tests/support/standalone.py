@@ -8,11 +8,11 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from pathlib import Path
 
 import psutil
 from deadline import DEADLINE_S
 from ports import free_port
+from run_directory import scratch_directory
 
 from flowyarn.datastream import StreamExecutionEnvironment
 
@@ -36,8 +36,7 @@ class StandaloneCluster:
     ) -> None:
         self._prepare = prepare
         self.slot_count = task_managers * slots
-        # Short, because Unix sockets have their paths below it.
-        self.folder = Path(f"/tmp/fy-{os.getpid()}-{time.monotonic_ns() % 10**6}")
+        self.folder = scratch_directory()
         (self.folder / "conf").mkdir(parents=True)
         self.rest_port = free_port()
         (self.folder / "conf" / "flow-conf.yaml").write_text(

@@ -33,7 +33,7 @@ T = TypeVar("T")
 def as_stranger(function: Callable[..., T], *arguments: Any) -> T:
     """What a function gives when another user calls it; to be that user needs root."""
     if os.geteuid() != 0:
-        pytest.skip("only root can be somebody else")
+        pytest.skip("needs root")
     read_end, write_end = os.pipe()
     pid = os.fork()
     if pid == 0:

@@ -9,8 +9,8 @@ import tempfile
 from collections.abc import Iterator
 
 import pytest
+from run_directory import MEMORY, scratch_directory
 
-_MEMORY = "/dev/shm"
 _ROOM_BYTES = 1 << 30
 
 
@@ -19,12 +19,12 @@ def temporary_folder_in_memory(temporary_folder: None) -> Iterator[None]:
     """Temporary files lie in memory where there is room: RocksDB waits for the disk several times
     whenever it is opened, which is most of what tests of operators would do.
     """
-    if not os.access(_MEMORY, os.W_OK) or shutil.disk_usage(_MEMORY).free < _ROOM_BYTES:
+    if not os.access(MEMORY, os.W_OK) or shutil.disk_usage(MEMORY).free < _ROOM_BYTES:
         yield
         return
-    folder = tempfile.mkdtemp(prefix="fy-", dir=_MEMORY)
+    folder = scratch_directory(MEMORY)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("TMPDIR", folder)
+        patch.setenv("TMPDIR", str(folder))
         patch.setattr(tempfile, "tempdir", None)
         yield
     shutil.rmtree(folder, ignore_errors=True)

@@ -77,6 +77,7 @@ def test_imports_stay_light(code: str, forbidden: set[str]) -> None:
         }
     ),
 )
+@pytest.mark.slow
 def test_a_task_may_import_a_tables_connector_or_format_before_all_else(module: str) -> None:
     assert "flowyarn" in loaded_by(f"import {module}")
 

@@ -32,7 +32,7 @@ class Server(ClickHouse):
 @pytest.fixture(scope="session")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     if importlib.util.find_spec("chdb") is None:
-        pytest.skip("ClickHouse is not here: pip install -r tests/requirements.txt")
+        pytest.skip("needs chDB: pip install -r tests/requirements.txt")
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     program = Path(__file__).with_name("clickhouse_server.py")

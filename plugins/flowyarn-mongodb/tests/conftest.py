@@ -53,8 +53,11 @@ def server() -> Iterator[Server]:
     with tempfile.TemporaryDirectory(prefix="fy-mongodb-", dir="/tmp") as folder:
         Path(folder).chmod(0o711)
         environ = {**os.environ, "FLOW_SERVICES_DIR": folder, "FLOW_SERVICES_PORT": str(port)}
-        subprocess.run([SERVICES, "start", "mongodb"], env=environ, check=True, timeout=400)
+        started = subprocess.run([SERVICES, "start", "mongodb"], env=environ, timeout=900)
+        if started.returncode == 3:
+            pytest.skip("needs Java and Maven")
+        started.check_returncode()
         server = Server(f"mongodb://127.0.0.1:{port}")
         yield server
         server.client.close()
-        subprocess.run([SERVICES, "stop", "mongodb"], env=environ, check=True, timeout=60)
+        subprocess.run([SERVICES, "stop", "mongodb"], env=environ, check=True, timeout=120)

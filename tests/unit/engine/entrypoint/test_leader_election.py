@@ -15,7 +15,6 @@ from flowyarn_engine.entrypoint import leader_election
 from flowyarn_engine.entrypoint.leader_election import ZooKeeperLeadership
 from flowyarn_engine.rpc.zookeeper import LeaderAddress
 
-pytest.importorskip("kazoo")
 ADDRESS = LeaderAddress("http://here:1", "here:2")
 
 

@@ -40,7 +40,7 @@ def test_the_first_free_port_is_taken() -> None:
 def test_nobody_else_is_localhost(name: str) -> None:
     """To a browser that tries ::1 first, whoever listens there would be this cluster."""
     if not Path("/proc/net/if_inet6").exists():
-        pytest.skip("this machine has no IPv6")
+        pytest.skip("needs IPv6")
     with contextlib.ExitStack() as stack:
         values = {"rest.port": "0", "rest.bind-address": name}
         found = listening.rest_sockets(Configuration(values))

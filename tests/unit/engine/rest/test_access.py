@@ -143,7 +143,7 @@ def connection(request: pytest.FixtureRequest) -> Iterator[tuple[socket.socket, 
     try:
         listener = socket.create_server((request.param, 0), family=family)
     except OSError:
-        pytest.skip(f"this machine has no {request.param}")
+        pytest.skip(f"needs the address {request.param}")
     with listener, socket.create_connection(listener.getsockname()[:2]) as client:
         server, _ = listener.accept()
         with server:

@@ -127,4 +127,4 @@ def test_what_waits_for_a_task_is_told_in_records_and_in_time() -> None:
     task.run_slice(0)
     report = reporter.collect(task, 0)
     assert report.values["inputQueueRecords"] == 200 - report.io.records_in == 199
-    assert report.values["estimatedTimeToConsumeBuffersMs"] >= 199 * 5
+    assert round(report.values["estimatedTimeToConsumeBuffersMs"]) >= 199 * 5

@@ -59,7 +59,7 @@ def test_a_broken_file_is_named(pid_dir):
         assert isinstance(found, Stale) and found.path == path
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_a_file_of_another_users_is_not_believed(write):
     os.chown(write(), 65534, 65534)
     found = find_standalone()

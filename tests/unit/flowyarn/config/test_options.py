@@ -40,21 +40,23 @@ FACES = ("options.py", "execution_config.py", "environment_settings.py")
 
 
 @pytest.fixture(scope="module")
-def sources():
+def read_options():
+    """The constants and keys that the sources pass to a `get` method."""
     home = Path(__file__).parents[4]
     files = [*home.glob("flowyarn/**/*.py"), *home.glob("engine/**/*.py")]
-    return "".join(one.read_text(encoding="utf-8") for one in files if one.name not in FACES)
+    text = "".join(path.read_text(encoding="utf-8") for path in files if path.name not in FACES)
+    return set(re.findall(r'\bget\(\s*(?:options\.)?(?=(\w+|"[^"]+"))', text))
 
 
 @pytest.mark.parametrize("option", options.all_options(), ids=lambda option: option.key)
-def test_every_option_does_something_or_says_that_it_does_not(option, sources):
+def test_every_option_does_something_or_says_that_it_does_not(option, read_options):
     if option.no_effect:
         value = "a:b" if option.default is None else option.format(option.default)
         _, warnings = check({option.key: value})
         assert option.no_effect in warnings[0]
         return
     (name,) = [name for name, value in vars(options).items() if value is option]
-    read = re.search(rf'\bget\(\s*(?:(?:options\.)?{name}\b|"{re.escape(option.key)}")', sources)
+    read = {name, f'"{option.key}"'} & read_options
     assert read, f"{option.key}: nobody acts on it, so it must be refused"
 
 

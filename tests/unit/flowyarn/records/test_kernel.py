@@ -15,7 +15,9 @@ import pytest
 from flowyarn.common.types import Row, RowKind
 from flowyarn.records import compiled, values
 
-pytestmark = pytest.mark.skipif(compiled.kernel is None, reason=f"no kernel: {compiled.missing}")
+pytestmark = pytest.mark.skipif(
+    compiled.kernel is None, reason=f"needs the compiled kernel: {compiled.missing}"
+)
 
 
 @dataclass

@@ -51,7 +51,7 @@ def test_a_link_in_its_place_is_refused(home, tmp_path):
         run_folder.run_folder()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give folders away")
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_another_users_folder_is_refused(home):
     os.chown(run_folder.run_folder(), 65534, 65534)
     with pytest.raises(ClusterError, match="is not a folder of this user's"):
@@ -67,7 +67,7 @@ def test_without_a_usable_home_it_is_among_the_temporary_files(home, monkeypatch
     assert run_folder.run_folder() == there
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give folders away")
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_a_home_in_which_others_can_exchange_it_is_not_used(home):
     """HOME may be /tmp, or another user's, and that one has made `.flowyarn` there first."""
     there = Path(f"/tmp/flowyarn-run-{os.getuid()}")

@@ -50,11 +50,13 @@ def tables() -> TableEnvironment:
     return made
 
 
-@pytest.mark.parametrize("answer", ANSWERS, ids=[one["sql"] for one in ANSWERS])
+@pytest.mark.parametrize(
+    "answer",
+    [answer for answer in ANSWERS if answer["sql"] not in DIFFERENT],
+    ids=lambda answer: answer["sql"],
+)
 def test_expressions_have_flinks_values(answer: dict[str, str], tables: TableEnvironment) -> None:
     expression = answer["sql"]
-    if expression in DIFFERENT:
-        pytest.skip(DIFFERENT[expression])
     query = f"SELECT CAST(({expression}) AS STRING), ({expression})"
     if "error" in answer:
         with pytest.raises(SqlError):

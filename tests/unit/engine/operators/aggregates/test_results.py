@@ -132,6 +132,7 @@ WINDOWS = {
 @pytest.mark.parametrize("windows", WINDOWS)
 @settings(max_examples=25)
 @given(given=extremes(), seed=st.integers(0, 999))
+@pytest.mark.slow
 def test_windows(windows, kinds, given, seed) -> None:
     """All records in one window (of the sliding ones in two), among watermarks."""
     bits, records = given

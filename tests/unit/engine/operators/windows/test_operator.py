@@ -160,6 +160,7 @@ class Plainly(EventTimeTrigger):
 @pytest.mark.parametrize("contents", range(len(CONTENTS)))
 @settings(max_examples=5, deadline=None)  # times 60
 @given(records=events, lateness=st.sampled_from([0, 6]), columns=st.booleans())
+@pytest.mark.slow
 def test_aligned_windows_are_windows(assigner, contents, records, lateness, columns) -> None:
     check_general_way(assigner, CONTENTS[contents], records, lateness, columns)
 
@@ -847,6 +848,7 @@ class PlainCount(CountTrigger):
 @pytest.mark.parametrize("backend", ["hashmap", "rocksdb"])
 @pytest.mark.parametrize("assigner", [*ASSIGNERS, CountTumblingWindowAssigner.of(3)], ids=repr)
 @pytest.mark.parametrize("spec", CONTENTS, ids=lambda spec: "-".join(spec))
+@pytest.mark.slow
 def test_windows_change_between_the_general_and_plain_operators(backend, assigner, spec) -> None:
     """As when their trigger changes; the plain ones keep them in forms of their own."""
     counted = isinstance(assigner, CountTumblingWindowAssigner)

@@ -55,7 +55,7 @@ def test_a_full_disk(name, tmp_path, writer_context, small_disk, monkeypatch):
 def closed(tmp_path):
     """A folder that others may not open; we are somebody else."""
     if os.geteuid() != 0:
-        pytest.skip("only root can become somebody else")
+        pytest.skip("needs root")
     (tmp_path / "closed" / "in").mkdir(parents=True)
     (tmp_path / "closed").chmod(0o700)
     os.seteuid(NOBODY)

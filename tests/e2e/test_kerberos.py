@@ -1,0 +1,32 @@
+"""A job on a Hadoop with Kerberos. The extended suite has more; see test_company_hadoop.py."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from company import JOB_SIZES, Company, application_of, running_company, succeeded
+
+
+@pytest.fixture(scope="module")
+def company() -> Iterator[Company]:
+    with running_company("--kerberos", "--nodes", "1") as cluster:
+        yield cluster
+
+
+def test_submission_without_ticket_is_rejected(company: Company) -> None:
+    job = ("-m", "yarn-cluster", *JOB_SIZES, "counting.py", company.new_folder(), 1)
+    result = company.alice.flow("run", *job, environ={"KRB5CCNAME": "FILE:/nonexistent"})
+    assert result.returncode == 1
+    assert "you have no Kerberos ticket" in result.stderr
+
+
+def test_per_job_cluster_checkpoints_and_writes_to_hdfs(company: Company) -> None:
+    alice, output = company.alice, company.new_folder()
+    job = ("-m", "yarn-cluster", *JOB_SIZES, "counting.py", output, 100)
+    application_id = application_of(succeeded(alice.flow("run", *job, timeout=600)))
+    assert company.written(output) == list(range(1, 101))
+    # The operating system user has another name, so HDFS must have taken this one from a token.
+    listing = succeeded(alice.run("hdfs", "dfs", "-stat", "%u", f"{output}/*/*"))
+    assert set(listing.split()) == {"alice"}
+    assert "job is FINISHED" in succeeded(alice.flow("logs", "-yid", application_id))

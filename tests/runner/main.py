@@ -1,0 +1,253 @@
+"""The command `scripts/test`."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from xml.etree import ElementTree
+
+import run_directory
+import startup
+from pytest import ExitCode
+
+from tests.runner import coverage_report
+from tests.runner.stages import ALL, ROOT, SUITES, Stage, UnavailableError, stages
+from tests.runner.supervisor import leaked_processes, supervise
+
+_OPTIONS_WITH_A_PATH = ("--deselect", "--ignore", "--ignore-glob")
+
+
+@dataclass(frozen=True)
+class Request:
+    """The parsed command line.
+
+    Attributes:
+        suites: The selected suites.
+        targets: Directories, files or test ids that narrow the selection.
+        pytest_arguments: All arguments that `scripts/test` does not know.
+        coverage: Whether to measure coverage.
+    """
+
+    suites: Sequence[str]
+    targets: Sequence[str]
+    pytest_arguments: Sequence[str]
+    coverage: bool
+
+
+@dataclass
+class Result:
+    """The outcome of a stage. `exit_code` is that of pytest."""
+
+    stage: str
+    exit_code: int = ExitCode.NO_TESTS_COLLECTED
+    duration_s: float = 0
+    passed: int = 0
+    failed_tests: list[str] = field(default_factory=list)
+    skip_reasons: list[str] = field(default_factory=list)
+
+    @property
+    def failed(self) -> bool:
+        return self.exit_code not in (ExitCode.OK, ExitCode.NO_TESTS_COLLECTED)
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run the tests that the arguments select, and return the exit code."""
+    request = parse(arguments)
+    run = run_directory.create()
+    return supervise(lambda: _run(request, run), lambda: run_directory.remove(run))
+
+
+def parse(arguments: Sequence[str]) -> Request:
+    """Parse the command line. Exit with code 2 if it is invalid."""
+    parser = argparse.ArgumentParser(
+        prog="scripts/test",
+        usage="%(prog)s [--all] [--suite NAME] [--skip NAME] [--coverage] [pytest arguments]",
+        description="Run the core suite, which needs only Python, or other suites.\n"
+        "Paths and -k select tests within these suites.",
+        epilog="suites:\n" + "\n".join(f"  {name:<15}{text}" for name, text in SUITES.items()),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        allow_abbrev=False,
+    )
+    parser.add_argument(
+        "--all",
+        action="store_true",
+        help="run all suites except extended and kubernetes; downloads servers, and installs "
+        "Debian packages if run as root",
+    )
+    for option, verb in (("--suite", "run"), ("--skip", "omit")):
+        text = f"{verb} this suite; can be repeated"
+        parser.add_argument(
+            option, action="append", default=[], choices=SUITES, metavar="NAME", help=text
+        )
+    parser.add_argument("--coverage", action="store_true", help="report coverage by package")
+    options, others = parser.parse_known_args(arguments)
+
+    targets, pytest_arguments = [], []
+    directories = [ROOT / path for stage in stages() for path in stage.paths]
+    for previous, argument in zip(["", *others], others, strict=False):
+        name, separator, test = argument.partition("::")
+        path = Path(os.path.abspath(name))
+        if previous in _OPTIONS_WITH_A_PATH or not _is_test_path(path):
+            pytest_arguments.append(argument)
+        elif path.exists() and any(_overlap(path, directory) for directory in directories):
+            # xdist appends the group to the test ids that it prints.
+            targets.append(str(path) + separator + re.sub(r"@\w+$", "", test))
+        else:
+            parser.error(f"no tests in {argument}")
+    selected = {*(ALL if options.all else ()), *options.suite} or {"core"}
+    suites = [name for name in SUITES if name in selected and name not in options.skip]
+    return Request(suites, targets, pytest_arguments, options.coverage)
+
+
+def _is_test_path(path: Path) -> bool:
+    return path.is_relative_to(ROOT / "tests") or path.is_relative_to(ROOT / "plugins")
+
+
+def _overlap(path: Path, other: Path) -> bool:
+    return path.is_relative_to(other) or other.is_relative_to(path)
+
+
+def targets_of(stage: Stage, request: Request) -> list[str]:
+    """Return the paths and test ids that a stage runs. The list is empty if it is not selected."""
+    if not set(stage.suites) & set(request.suites):
+        return []
+    targets = []
+    for path in (ROOT / name for name in stage.paths):
+        for target in request.targets or [str(ROOT)]:
+            target_path = Path(target.partition("::")[0])
+            if target_path.is_relative_to(path):
+                targets.append(target)
+            elif path.is_relative_to(target_path):
+                targets.append(str(path))
+    return targets
+
+
+def _run(request: Request, run: Path) -> int:
+    started = time.monotonic()
+    selected = [stage for stage in stages() if targets_of(stage, request)]
+    results = [Result(stage.name) for stage in selected]
+    threads = []
+    for stage, result in zip(selected, results, strict=True):
+        if stage.in_background and len(selected) > 1:
+            thread = threading.Thread(target=_run_stage, args=(stage, request, run, result, True))
+            thread.start()
+            threads.append(thread)
+            continue
+        _run_stage(stage, request, run, result, False)
+        if _aborts_run(result, request):
+            return 2 if result.exit_code == ExitCode.USAGE_ERROR else 1
+    for thread in threads:
+        thread.join()
+    leaks = leaked_processes()
+    if request.coverage and any(result.passed for result in results):
+        coverage_report.print_report(run)
+    return _summarize(request, results, startup.retries(run), leaks, time.monotonic() - started)
+
+
+def _aborts_run(result: Result, request: Request) -> bool:
+    """Return whether pytest was killed, rejected its arguments, or was asked to stop early."""
+    if result.exit_code < 0 or result.exit_code == ExitCode.USAGE_ERROR:
+        return True
+    return result.failed and bool({"-x", "--exitfirst"} & set(request.pytest_arguments))
+
+
+def _run_stage(stage: Stage, request: Request, run: Path, result: Result, tagged: bool) -> None:
+    """Run a stage and fill in `result`. If `tagged`, output lines start with the stage's name."""
+    print(f"\nscripts/test: {stage.name}", flush=True)
+    started = time.monotonic()
+    targets, report = targets_of(stage, request), run / f"{stage.name}.xml"
+    arguments = [f"--junitxml={report}"]
+    if stage.project == ROOT:
+        arguments.append(f"--suites={','.join(stage.collects or request.suites)}")
+    if any(os.path.isdir(target) for target in targets) and "--pdb" not in request.pytest_arguments:
+        arguments += stage.parallel_options
+    launcher = coverage_report.pytest_launcher(run) if request.coverage else ["-m", "pytest"]
+    result.exit_code = ExitCode.INTERNAL_ERROR
+    try:
+        with stage.set_up() as interpreter:
+            arguments += [*interpreter.arguments, *request.pytest_arguments, *targets]
+            process = subprocess.Popen(
+                [interpreter.python, *launcher, *arguments],
+                cwd=stage.project,
+                env={**os.environ, **interpreter.environ},
+                stdout=subprocess.PIPE if tagged else None,
+                stderr=subprocess.STDOUT if tagged else None,
+            )
+            for line in process.stdout or ():
+                os.write(sys.stdout.fileno(), stage.name.encode() + b": " + line)
+            result.exit_code = _wait(process)
+    except UnavailableError as error:
+        result.exit_code = ExitCode.OK
+        result.skip_reasons.append(str(error))
+    except subprocess.CalledProcessError as error:
+        print(f"error: cannot set up {stage.name}: {error}", file=sys.stderr)
+    result.duration_s = time.monotonic() - started
+    if report.exists():
+        _read_report(report, result)
+
+
+def _wait(process: subprocess.Popen[bytes]) -> int:
+    try:
+        return process.wait()
+    except KeyboardInterrupt:
+        process.wait()  # pytest prints its report; the supervisor limits the time
+        raise
+
+
+def _read_report(report: Path, result: Result) -> None:
+    for case in ElementTree.parse(report).iter("testcase"):
+        skipped = case.find("skipped")
+        if case.find("failure") is not None or case.find("error") is not None:
+            result.failed_tests.append(f"{case.get('classname')}::{case.get('name')}")
+        elif skipped is not None and skipped.get("type") != "pytest.xfail":
+            result.skip_reasons.append(skipped.get("message", ""))
+        else:
+            result.passed += 1
+
+
+def _summarize(
+    request: Request,
+    results: Sequence[Result],
+    retries: Sequence[str],
+    leaks: Sequence[str],
+    duration_s: float,
+) -> int:
+    """Print the summary, and return the exit code."""
+    print(f"\nscripts/test: summary after {duration_s:.0f} s")
+    for result in results:
+        if result.exit_code == ExitCode.NO_TESTS_COLLECTED:
+            continue
+        verdict = "FAILED" if result.failed else "ok" if result.passed else "-"
+        print(
+            f"  {result.stage:<22}{verdict:<7}{result.passed:>6} passed{result.duration_s:>6.0f} s"
+        )
+        for test in result.failed_tests:
+            print(f"    failed: {test}")
+        for reason in sorted(set(result.skip_reasons)):
+            print(f"    {result.skip_reasons.count(reason)} skipped: {reason}")
+    print(f"Server starts that were retried: {len(retries)}", *retries, sep="\n  ")
+    if leaks:
+        print("error: these processes outlived their tests and are killed:", *leaks, sep="\n  ")
+    is_empty = all(result.exit_code == ExitCode.NO_TESTS_COLLECTED for result in results)
+    if is_empty:
+        print(f"error: no matching tests in the selected suites ({', '.join(request.suites)})")
+    print(
+        f"{sum(result.passed for result in results)} passed, "
+        f"{sum(len(result.failed_tests) for result in results)} failed, "
+        f"{sum(len(result.skip_reasons) for result in results)} skipped"
+    )
+    if omitted := [name for name in SUITES if name not in request.suites]:
+        print("Suites that were not run:")
+        for name in omitted:
+            print(f"  scripts/test --suite {name:<15}{SUITES[name]}")
+        if set(omitted) & set(ALL):
+            print("`scripts/test --all` runs every suite except extended and kubernetes.")
+    return 1 if leaks or is_empty or any(result.failed for result in results) else 0

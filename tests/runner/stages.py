@@ -1,0 +1,175 @@
+"""The test suites, and the pytest invocations (stages) that run them."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import sysconfig
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from requirements import UNAVAILABLE, missing_requirement
+
+ROOT = Path(__file__).parents[2]
+
+SUITES = {
+    "core": "unit tests, simulator, doctests, embedded jobs, standalone clusters, random SQL",
+    "slow": "longer tests that need only Python",
+    "external": "Kafka, databases, Hive, search servers, a browser, third-party clients",
+    "kafka-gssapi": "Kafka with Kerberos",
+    "hadoop": "HDFS and YARN, with and without Kerberos",
+    "plugins": "the packages in plugins/",
+    "oldest-python": "unit tests on this machine's oldest supported Python",
+    "extended": "Spark, more Hive and Hadoop configurations, performance guards",
+    "kubernetes": "real pods; needs root and builds Kubernetes once",
+}
+#: The suites of `--all`.
+ALL = [name for name in SUITES if name not in ("extended", "kubernetes")]
+
+
+class UnavailableError(Exception):
+    """A stage cannot run on this machine. The message names what is missing."""
+
+
+@dataclass(frozen=True)
+class Interpreter:
+    """The Python that runs pytest, with additional pytest arguments and environment variables."""
+
+    python: str = sys.executable
+    arguments: Sequence[str] = ()
+    environ: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Stage:
+    """One pytest invocation.
+
+    Attributes:
+        name: The name in the summary.
+        suites: Selecting one of these suites selects the stage.
+        paths: The tests to collect, relative to the repository.
+        parallel_options: The xdist options. They are not used if the user names only files.
+        set_up: Installs what the stage needs. It may raise `UnavailableError`.
+        collects: The suites whose tests are run. By default, the selected ones of `suites`.
+        project: The directory of the pytest configuration.
+        in_background: Whether the stage runs at the same time as the others.
+    """
+
+    name: str
+    suites: Sequence[str]
+    paths: Sequence[str]
+    parallel_options: Sequence[str] = ()
+    set_up: Callable[[], AbstractContextManager[Interpreter]] = lambda: nullcontext(Interpreter())
+    collects: Sequence[str] | None = None
+    project: Path = ROOT
+    in_background: bool = False
+
+
+def stages() -> list[Stage]:
+    """Return all stages in the order in which they start."""
+    cores = min(len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1, 8)
+    computing = ("-n", str(cores), "--dist", "worksteal")
+    # Tests with processes and servers spend a third of their time waiting.
+    waiting = ("-n", str(cores + (cores + 1) // 2), "--dist", "loadgroup", "--no-loadscope-reorder")
+    clusters = ("-n", "2", "--dist", "loadgroup", "--no-loadscope-reorder")
+    general = ("core", "slow", "external", "extended")
+    plugins = [path.parent for path in sorted(ROOT.glob("plugins/*/tests"))]
+    return [
+        Stage("hadoop", ["hadoop", "extended"], ["tests/e2e"], clusters, in_background=True),
+        Stage("unit", general, ["tests/unit", "tests/sim"], computing),
+        Stage("integration", general, ["tests/integration", "tests/parity"], waiting),
+        Stage(
+            "kafka-gssapi",
+            ["kafka-gssapi"],
+            ["tests/integration/test_kafka_kerberos.py"],
+            set_up=_kafka_client_with_gssapi,
+        ),
+        *map(_plugin_stage, plugins),
+        Stage(
+            "oldest-python",
+            ["oldest-python"],
+            ["tests/unit"],
+            computing,
+            set_up=_oldest_python,
+            collects=["core"],
+        ),
+        Stage("kubernetes", ["kubernetes"], ["tests/kubernetes"], set_up=_kubernetes),
+    ]
+
+
+@contextmanager
+def _kafka_client_with_gssapi() -> Iterator[Interpreter]:
+    result = subprocess.run(["scripts/install-kafka-gssapi"], capture_output=True, text=True)
+    print(result.stderr, end="", file=sys.stderr)
+    if result.returncode == UNAVAILABLE:
+        raise UnavailableError(missing_requirement(result))
+    result.check_returncode()
+    yield Interpreter(environ={"PYTHONPATH": result.stdout.strip()})
+
+
+def _plugin_stage(plugin: Path) -> Stage:
+    @contextmanager
+    def install() -> Iterator[Interpreter]:
+        # Outside .venv, so that other tests and the environments shipped to YARN are unaffected.
+        target = ROOT / ".venv-plugins"
+        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
+        pip += ["--no-deps", "--upgrade", "--target", str(target)]
+        subprocess.run([*pip, plugin], check=True)
+        if subprocess.run([*pip, "-r", plugin / "tests" / "requirements.txt"]).returncode != 0:
+            raise UnavailableError(f"needs the packages in {plugin.name}/tests/requirements.txt")
+        yield Interpreter(environ={"PYTHONPATH": str(target)})
+
+    tests = str(plugin.relative_to(ROOT) / "tests")
+    return Stage(plugin.name, ["plugins"], [tests], set_up=install, project=plugin)
+
+
+@contextmanager
+def _oldest_python() -> Iterator[Interpreter]:
+    version, python = min(_supported_pythons())
+    if version == sys.version_info[:3]:
+        raise UnavailableError(f"needs a Python older than {sys.version.split()[0]}, from 3.11 on")
+    venv = ROOT / ".venv-oldest"
+    # RocksDB is the same in both environments, and two tests inspect where packages are installed.
+    arguments = ["-k", "not rocksdb and not layers and not import_hooks"]
+    if version[:2] == sys.version_info[:2]:
+        # Patch releases can share packages. They differ in the standard library and in pickling,
+        # not in the results of operators and queries.
+        subprocess.run([python, "-m", "venv", "--without-pip", "--clear", venv], check=True)
+        [site_packages] = venv.glob("lib/python3.*/site-packages")
+        shared = sysconfig.get_path("purelib")
+        (site_packages / "shared.pth").write_text(f"import site; site.addsitedir({shared!r})\n")
+        arguments += ["--ignore=tests/unit/engine/operators", "--ignore=tests/unit/flowyarn/table"]
+    else:
+        environ = {**os.environ, "FLOW_VENV": venv.name, "FLOW_PYTHON": python}
+        subprocess.run(["scripts/install", "--dev"], env=environ, check=True)
+    yield Interpreter(str(venv / "bin" / "python"), arguments)
+
+
+def _supported_pythons() -> Iterator[tuple[tuple[int, ...], str]]:
+    yield sys.version_info[:3], sys.executable
+    probe = "import ensurepip, sys, venv; print(*sys.version_info[:3], sys.executable)"
+    for directory in os.get_exec_path():
+        for name in ("python3.11", "python3"):
+            if candidate := shutil.which(name, path=directory):
+                result = subprocess.run([candidate, "-c", probe], capture_output=True, text=True)
+                if result.returncode == 0:
+                    *numbers, executable = result.stdout.strip().split(maxsplit=3)
+                    if (version := tuple(map(int, numbers))) >= (3, 11):
+                        yield version, executable
+
+
+@contextmanager
+def _kubernetes() -> Iterator[Interpreter]:
+    subprocess.run(["scripts/kubernetes", "start"], check=True)
+    try:
+        variables = subprocess.check_output(
+            ["bash", "-ec", 'eval "$(scripts/kubernetes env)"; env -0'], text=True
+        )
+        entries = (entry.partition("=") for entry in variables.split("\0") if entry)
+        yield Interpreter(environ={name: value for name, _, value in entries})
+    finally:
+        subprocess.run(["scripts/kubernetes", "stop"], check=True)

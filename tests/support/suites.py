@@ -1,0 +1,67 @@
+"""Pytest plugin that assigns every test to one suite and selects suites with `--suites`.
+
+CONTRIBUTING.md describes the suites.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator
+from pathlib import Path
+
+import pytest
+from requirements import PYTHON_ONLY_VARIABLE
+from server_pool import servers_of
+
+_TESTS = Path(__file__).parents[1]
+_PYTHON_ONLY = ("core", "slow")
+
+
+def suite_of(item: pytest.Item) -> str:
+    """Return the name of a test's suite."""
+    if item.get_closest_marker("extended"):
+        return "extended"
+    if item.path.is_relative_to(_TESTS / "e2e"):
+        return "hadoop"
+    if item.path.is_relative_to(_TESTS / "kubernetes"):
+        return "kubernetes"
+    if item.get_closest_marker("kafka_gssapi"):
+        return "kafka-gssapi"
+    if item.get_closest_marker("external") or servers_of(item):
+        return "external"
+    return "slow" if item.get_closest_marker("slow") else "core"
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--suites", help="comma-separated names of the suites to run (default: all)")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if (names := config.getoption("suites")) is not None:
+        selected = set(names.split(","))
+        config.hook.pytest_deselected(items=[i for i in items if suite_of(i) not in selected])
+        items[:] = [item for item in items if suite_of(item) in selected]
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    with pytest.MonkeyPatch.context() as patch:
+        if suite_of(item) in _PYTHON_ONLY:
+            patch.setenv(PYTHON_ONLY_VARIABLE, "1")
+            patch.setenv("PIP_NO_INDEX", "1")
+            patch.setenv("PATH", f"{_TESTS / 'support' / 'no_java'}:{os.environ['PATH']}")
+        else:
+            patch.delenv(PYTHON_ONLY_VARIABLE, raising=False)
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Fail a skipped test whose reason does not name a missing requirement."""
+    report = yield
+    if report.skipped and isinstance(report.longrepr, tuple):
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        if not reason.startswith("needs "):
+            report.outcome = "failed"
+            report.longrepr = f'a skip reason must start with "needs ", got {reason!r}'
+    return report

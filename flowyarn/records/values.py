@@ -99,6 +99,8 @@ def _is_immutable(value: Any, depth: int = _DEPTH_MAX) -> bool:
         return True
     if depth == 0 or not _may_be_immutable(value_class):  # type: ignore[arg-type]
         return False
+    if value_class in IMMUTABLE_TYPES:  # `_may_be_immutable` has just added the class
+        return True
     for part in vars(value).values() if value_class in FROZEN_TYPES else value:
         if type(part) not in IMMUTABLE_TYPES and not is_immutable(part, depth - 1):
             return False

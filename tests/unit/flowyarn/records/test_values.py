@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 
 from flowyarn.common.types import Row
+from flowyarn.records import values
 from flowyarn.records.values import all_immutable, immutable, is_immutable, own, own_all
 
 
@@ -24,6 +25,11 @@ class Event:
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Event) and self.values == other.values
+
+
+@pytest.mark.parametrize("check", [is_immutable, values._is_immutable], ids=["default", "python"])
+def test_is_immutable_accepts_first_value_of_a_new_enum(check: Any) -> None:
+    assert check(Enum("Kind", "REFUND").REFUND)
 
 
 def test_what_never_changes() -> None:

@@ -114,7 +114,8 @@ def test_the_tracking_url_leads_to_our_page(session: Session, browser: Browser) 
     browser.click("dialog button", "Cancel the job")
     browser.find("h1 .badge", "CANCELED")
     assert browser.run("return window.hacked === undefined")
-    assert browser.complaints() == []
+    # The browser requests the icon of skein's page in the background, and YARN has none.
+    assert [message for message in browser.complaints() if "/favicon.ico" not in message] == []
 
 
 def test_what_yarn_says_of_the_application_leads_there_too(

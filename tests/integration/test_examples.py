@@ -407,6 +407,7 @@ def test_broadcast_rules() -> None:
 
 
 @covers("state/survivor.py")
+@pytest.mark.slow
 def test_counts_survive_a_killed_process() -> None:
     command = [sys.executable, "-m", "flowyarn.cli.main", "run", "-t", "local", "-p", "2"]
     command += [str(EXAMPLES / "state" / "survivor.py"), "--last", "80"]

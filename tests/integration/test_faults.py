@@ -224,6 +224,7 @@ def test_ctrl_c_ends_a_program_that_was_started_by_itself(place: Place, parallel
     assert place.results() == []
 
 
+@pytest.mark.slow
 def test_a_job_with_sae_does_not_outlive_a_client_that_is_killed(cluster: Cluster) -> None:
     process = cluster.flow(SLEEPS, "-p", "2", "-sae")
     job_id = cluster.only_job()
@@ -292,6 +293,7 @@ def test_a_blocked_source_is_cancelled(cluster: Cluster) -> None:
     assert ended(process)[0] == 1
 
 
+@pytest.mark.slow
 def test_a_job_with_full_outputs_is_cancelled(cluster: Cluster) -> None:
     text = f"""
     def slowly(text):
@@ -367,6 +369,7 @@ def test_a_silent_task_manager_is_given_up_after_the_timeout(place: Place) -> No
     cluster.check_nothing_is_left()
 
 
+@pytest.mark.slow
 def test_a_killed_job_manager_is_told_and_nothing_leaks(place: Place) -> None:
     cluster = Cluster(place.folder / "own")
     cluster.script("jobmanager", "start")

@@ -172,6 +172,7 @@ def test_a_folder_is_watched(tmp_path: Path) -> None:
         assert next(found)[0] == 2
 
 
+@pytest.mark.slow
 def test_a_partition_is_written_by_one_subtask(tmp_path: Path) -> None:
     tables = environment()
     tables.get_config().set("parallelism.default", "2")

@@ -286,6 +286,7 @@ def test_a_table_of_format_3_is_only_read(catalog: CatalogLoader) -> None:
 # ---------------------------------------------------------------------------------------- reading
 
 
+@pytest.mark.slow
 def test_a_table_is_read_as_it_was(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
     committer = IcebergCommitter(loader)

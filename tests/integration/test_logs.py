@@ -20,7 +20,7 @@ from flowyarn.datastream.functions import MapFunction
 from flowyarn.errors import JobFailedError
 from flowyarn.system.text import printable
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 FLOW = [sys.executable, "-m", "flowyarn.cli.main"]
 COUNT = 3000

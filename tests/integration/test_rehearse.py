@@ -114,6 +114,7 @@ def kept_rows(kept: Path, sink: str) -> list[Any]:
     return [*map(ast.literal_eval, (kept / "old" / f"{sink}.rows").read_text().splitlines())]
 
 
+@pytest.mark.slow
 def test_windows_are_rehearsed_by_jobs_of_the_cluster(
     start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:

@@ -156,6 +156,7 @@ def test_a_job_is_stopped_changed_and_started_with_another_parallelism(
     job.check()
 
 
+@pytest.mark.slow
 def test_files_that_wait_for_others_outlive_their_job(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -174,6 +175,7 @@ def test_files_that_wait_for_others_outlive_their_job(
     assert job.lines() == EXPECTED
 
 
+@pytest.mark.slow
 def test_a_running_job_gets_another_parallelism(
     start_cluster: Callable[..., Any], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

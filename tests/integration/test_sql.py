@@ -675,6 +675,7 @@ def test_flow_sql_on_a_cluster(
     assert job not in flow("list")
 
 
+@pytest.mark.slow
 def test_rows_follow_patterns_as_in_flink(tmp_path: Path) -> None:
     """Flink 1.20.5 gave these answers."""
     known = json.loads((Path(__file__).parent / "flinks_matches.json").read_text())

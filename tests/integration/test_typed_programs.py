@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 from requirements import require
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "flowyarn"
 PYRIGHT = "pyright@1.1.414"

@@ -14,6 +14,8 @@ import pytest
 from flowyarn.errors import SqlError
 from flowyarn.table import DataTypes, EnvironmentSettings, TableEnvironment
 
+pytestmark = pytest.mark.slow
+
 COLUMNS = [
     DataTypes.FIELD("id", DataTypes.INT()),
     DataTypes.FIELD("k", DataTypes.STRING()),

@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from client_environment import create_client_environment
 from hadoop import Hadoop, User, running_cluster
 from requirements import require_java
 from run_directory import scratch_directory
@@ -52,8 +53,9 @@ def _running_hadoop() -> Iterator[Hadoop]:
             yield Hadoop(Path(conf_dir), Path(yarn).parent, folder / "users", cache)
             return
         home = folder / "hadoop"
+        client = create_client_environment(folder / "client")
         with running_cluster(home):
-            yield Hadoop(home / "conf", home / "bin", folder / "users", folder / "cache")
+            yield Hadoop(home / "conf", home / "bin", folder / "users", folder / "cache", client)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from client_environment import create_client_environment
 from company import JOB_SIZES, Company, application_of, running_company, succeeded
 
 
 @pytest.fixture(scope="module")
-def company() -> Iterator[Company]:
-    with running_company("--kerberos", "--nodes", "1") as cluster:
+def company(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Company]:
+    client = create_client_environment(tmp_path_factory.mktemp("client"))
+    with running_company("--kerberos", "--nodes", "1", client_prefix=client) as cluster:
         yield cluster
 
 

@@ -210,7 +210,9 @@ def _random_table(
     return name, expected, [*types, "k"]
 
 
-@pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 60), marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "seeds", [range(4), pytest.param(range(4, 60), marks=pytest.mark.extended)]
+)
 def test_random_tables(
     metastore: MetastoreServer, tables: TableEnvironment, folder: Path, seeds: range
 ) -> None:

@@ -47,10 +47,12 @@ env.execute("counting")
 class Company:
     """The cluster, and a user who has a ticket."""
 
-    def __init__(self, home: Path, users: Path, cache: Path) -> None:
+    def __init__(
+        self, home: Path, users: Path, cache: Path, client_prefix: Path | None = None
+    ) -> None:
         self.home = home
         self._users = users
-        self.hadoop = Hadoop(home / "conf", home / "bin", users, cache)
+        self.hadoop = Hadoop(home / "conf", home / "bin", users, cache, client_prefix)
         self.alice = self.user("alice")
         (self.alice.work / "counting.py").write_text(COUNTING)
 
@@ -114,7 +116,7 @@ def _active(states: str) -> str:
 
 
 @contextmanager
-def running_company(*kind: str) -> Iterator[Company]:
+def running_company(*kind: str, client_prefix: Path | None = None) -> Iterator[Company]:
     """A cluster of its own, with these options of `scripts/hadoop start`."""
     folder = scratch_directory()
     try:
@@ -128,7 +130,7 @@ def running_company(*kind: str) -> Iterator[Company]:
         home = folder / "hadoop"
         require("krb5kdc", "kadmin.local", "kinit")
         with running_cluster(home, *kind):
-            yield Company(home, folder / "users", folder / "cache")
+            yield Company(home, folder / "users", folder / "cache", client_prefix)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 

@@ -111,7 +111,7 @@ class User:
         return self.folder / "work"
 
     def new_url(self) -> str:
-        """The URL of something on HDFS that is not there yet."""
+        """Return the URL of a new, unused path on HDFS."""
         return f"{self.hadoop.default_fs}/user/{self.name}/{uuid.uuid4().hex}"
 
     def flow(self, *arguments: object, **options: Any) -> subprocess.CompletedProcess[str]:
@@ -160,8 +160,8 @@ class User:
         )
 
     def command_line(self, command: str, *arguments: object) -> list[str]:
-        """`flow` and its like come from the environment that runs the tests."""
-        ours = Path(sys.executable).parent / command
+        """`flow` and its like come from the cluster's client environment."""
+        ours = self.hadoop.client_prefix / "bin" / command
         name = str(ours) if ours.exists() else shutil.which(command, path=self.environ["PATH"])
         assert name, f"no {command} on {self.environ['PATH']}"
         return [name, *map(str, arguments)]
@@ -184,9 +184,18 @@ class Hadoop:
         bin_dir: where its `yarn` and `hdfs` are.
         users: below which users get their folders.
         cache: where all users' clients keep what they packed.
+        client_prefix: The virtual environment of the users' commands. By default, that of pytest.
     """
 
-    def __init__(self, conf_dir: Path, bin_dir: Path, users: Path, cache: Path) -> None:
+    def __init__(
+        self,
+        conf_dir: Path,
+        bin_dir: Path,
+        users: Path,
+        cache: Path,
+        client_prefix: Path | None = None,
+    ) -> None:
+        self.client_prefix = client_prefix or Path(sys.prefix)
         self.conf_dir = conf_dir
         self.bin_dir = bin_dir
         self.cache = cache

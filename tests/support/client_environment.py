@@ -1,0 +1,53 @@
+"""A virtual environment with flowyarn and its required dependencies, but no development tools.
+
+`flow` ships its whole environment to YARN, and every node unpacks it once per user. This one is a
+third of the size of `.venv`. It also shows that the declared dependencies are sufficient.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import sysconfig
+import venv
+from importlib import metadata
+from pathlib import Path
+
+from packaging.requirements import Requirement
+
+
+def create_client_environment(prefix: Path) -> Path:
+    """Create the environment in `prefix` from the installed packages, and return `prefix`."""
+    venv.create(prefix, symlinks=True)
+    # pip installs the requirements of jobs (`-pyreq`).
+    for distribution in _with_dependencies("flowyarn", "pip"):
+        for file in distribution.files or ():
+            source = Path(os.path.normpath(file.locate()))
+            if not source.is_file():
+                continue
+            target = prefix / source.relative_to(sys.prefix)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy2(source, target)
+            if target.parent.name == "bin":  # the first line of a script names its interpreter
+                scripts = os.fsencode(sysconfig.get_path("scripts"))
+                target.write_bytes(source.read_bytes().replace(scripts, os.fsencode(target.parent)))
+    return prefix
+
+
+def _with_dependencies(*names: str) -> list[metadata.Distribution]:
+    # Not sys.path, on which the checkout's egg-info directory would come first.
+    site_packages = [sysconfig.get_path("purelib")]
+    distributions: dict[str, metadata.Distribution] = {}
+    pending = [Requirement(name) for name in names]
+    while pending:
+        requirement = pending.pop()
+        [distribution] = metadata.distributions(name=requirement.name, path=site_packages)
+        if distribution.name in distributions and not requirement.extras:
+            continue
+        distributions[distribution.name] = distribution
+        for dependency in map(Requirement, distribution.requires or ()):
+            marker, extras = dependency.marker, ["", *requirement.extras]
+            if marker is None or any(marker.evaluate({"extra": extra}) for extra in extras):
+                pending.append(dependency)
+    return list(distributions.values())

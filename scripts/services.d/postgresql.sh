@@ -31,10 +31,11 @@ run() {
     while [[ "$(readlink /proc/[0-9]*/cwd)" == *"$db"* ]]; do sleep 0.1; done
     rm -f "$db/postmaster.pid"  # it counts a process that nobody has reaped as alive
     # By default PostgreSQL has no prepared transactions, which a sink needs to write exactly once,
-    # and no log from which changes can be read.
+    # and no log from which changes can be read. With mmap, a killed server leaves no files in /dev/shm.
     exec "$(bin)/postgres" -D "$db" -p "$port" -c listen_addresses=127.0.0.1 \
         -c unix_socket_directories= -c shared_buffers=32MB -c max_prepared_transactions=64 \
-        -c wal_level=logical -c fsync=off  # survives its own end, but not the machine's
+        -c dynamic_shared_memory_type=mmap -c wal_level=logical \
+        -c fsync=off  # survives its own end, but not the machine's
 }
 
 is_ready() { grep -q "database system is ready to accept connections" "$home/log"; }

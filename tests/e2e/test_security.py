@@ -13,6 +13,7 @@ import socket
 import stat
 import urllib.request
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -253,27 +254,14 @@ def test_bodies_of_strangers_are_not_kept(session: Session) -> None:
     assert manager.memory_info().rss < before + (8 << 20)
 
 
-def _hold(address: Address) -> int:
-    return stranger.hold(address, b"POST /jobs HTTP/1.1\r\nHost: localh", count=600, seconds=2)
-
-
 def test_connections_of_strangers_keep_nobody_out(session: Session) -> None:
-    seen = []
-    for port in session.ports():
-        pid = os.fork()  # beside the others
-        if pid == 0:
-            try:
-                as_stranger(_hold, port)
-            finally:
-                os._exit(0)
-        seen.append(pid)
-    try:
+    request = b"POST /jobs HTTP/1.1\r\nHost: localh"
+    with ExitStack() as stack:
+        for port in session.ports():
+            stack.enter_context(stranger.idle_connections(port, request, count=600))
         listed = session.user.flow("list", "-yid", session.application_id)
         assert MARK in listed.stdout, listed.stderr
         session.records()
-    finally:
-        for pid in seen:
-            os.waitpid(pid, 0)
 
 
 def _rpc(address: Address) -> list[bytes]:

@@ -17,7 +17,6 @@ import pytest
 from database_server import DatabaseServer
 from deadline import DEADLINE_S
 from kafka_server import KafkaServer
-from processes import await_condition
 from pyarrow import parquet
 from services import SearchServer, Service
 
@@ -55,13 +54,6 @@ def tagged(lines: list[str], tag: str) -> list[str]:
     """What was printed under a sink identifier, with or without a subtask."""
     pattern = re.compile(rf"{re.escape(tag)}(:\d+)?> (.*)")
     return [match[2] for line in lines if (match := pattern.fullmatch(line))]
-
-
-def forget(kafka: KafkaServer, topic: str) -> None:
-    """Take away what an earlier try has written to a topic of an example."""
-    if topic in kafka.admin.list_topics(timeout=DEADLINE_S).topics:
-        kafka.admin.delete_topics([topic])[topic].result(DEADLINE_S)
-        await_condition(lambda: topic not in kafka.admin.list_topics(timeout=DEADLINE_S).topics)
 
 
 def covers(name: str):
@@ -174,7 +166,6 @@ def test_elasticsearch_sink(elasticsearch: SearchServer) -> None:
 
 @covers("connectors/kafka_sink.py")
 def test_kafka_sink(kafka: KafkaServer) -> None:
-    forget(kafka, "hot")
     example("connectors/kafka_sink.py", "--servers", kafka.address, "--above", "30")
     hot: dict[str, list[int]] = {}
     for sensor, at, temperature in SENSORS:
@@ -212,7 +203,6 @@ def test_changes_of_a_database(postgresql: DatabaseServer, monkeypatch: pytest.M
 
 @covers("connectors/kafka_avro.py")
 def test_kafka_avro(kafka: KafkaServer, registry: str) -> None:
-    forget(kafka, "readings")
     lines = example("connectors/kafka_avro.py", "--servers", kafka.address, "--registry", registry)
     assert lines == [f"{sensor}: {temperature:.1f} C" for sensor, _, temperature in SENSORS]
 
@@ -231,7 +221,6 @@ def test_kafka_to_iceberg(kafka: KafkaServer) -> None:
 
 @covers("connectors/hybrid_source.py")
 def test_hybrid_source(kafka: KafkaServer) -> None:
-    forget(kafka, "sensor-lines")
     lines = example("connectors/hybrid_source.py", "--servers", kafka.address, "--fill")
     days: collections.Counter[tuple[str, int]] = collections.Counter()
     for sensor, at, _ in SENSORS:

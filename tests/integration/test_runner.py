@@ -14,10 +14,13 @@ import pytest
 from deadline import DEADLINE_S
 from processes import await_condition
 
+from tests.runner.stages import stages
+
 pytestmark = pytest.mark.integration
 
 ROOT = Path(__file__).parents[2]
 SAMPLES = Path(__file__).with_name("runner_samples") / "samples.py"
+[INTEGRATION] = [stage for stage in stages() if stage.name == "integration"]
 
 
 def start(directory: Path, *arguments: str, program: str = "") -> subprocess.Popen[str]:
@@ -116,6 +119,14 @@ def test_shared_server_starts_once_and_stops_after_its_last_test(tmp_path: Path)
     assert exit_code == 0, output
     expected = ["start kafka", "start redis", "a", "stop redis", "c", "stop kafka", "b"]
     assert events(tmp_path) == expected
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [(), INTEGRATION.parallel_options], ids=["serial", "parallel"])
+def test_crash_of_pytest_fails_without_retry(tmp_path: Path, options: tuple[str, ...]) -> None:
+    exit_code, output = run(tmp_path, "-k", "exits_process", *options)
+    assert exit_code == 1, output
+    assert events(tmp_path) == ["attempt"]
 
 
 @pytest.mark.slow

@@ -294,12 +294,8 @@ def test_large_bodies_take_no_memory(cluster: Cluster) -> None:
 
 @pytest.mark.slow
 def test_idle_connections_keep_nobody_out(cluster: Cluster) -> None:
-    holder = threading.Thread(
-        target=as_stranger, args=(stranger.hold, cluster.rest, b"GET /jobs HT", 1500, 3)
-    )
-    holder.start()
     # test_rest_listener.py checks that a request does not wait for idle connections to time out.
-    while holder.is_alive():
+    with stranger.idle_connections(cluster.rest, b"GET /jobs HT", 1500):
         assert cluster.get("/overview")["taskmanagers"] == 1
 
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import psutil
 import pytest
 from database_server import DatabaseServer
-from deadline import DEADLINE_S
 from ports import free_port
+from requirements import skip_if_unavailable
 from services import SERVICES, Service, service_folder
 from stranger import as_stranger
 
@@ -55,19 +55,15 @@ def test_no_server_has_rights_of_roots(postgresql: DatabaseServer, redis: Servic
 def test_data_of_a_server_that_let_everybody_in_are_not_served() -> None:
     with service_folder() as folder:
         (folder / "redis" / "data").mkdir(parents=True)
-        environ = {**os.environ, "FLOW_SERVICES_DIR": str(folder)}
-        command = [str(SERVICES), "start", "redis"]
-        done = subprocess.run(
-            command, env=environ, capture_output=True, text=True, timeout=DEADLINE_S
-        )
+        done = _services(folder, "start", "redis")
     assert done.returncode == 1 and "let everybody in" in done.stderr
 
 
 def _services(folder: Path, *words: str, **settings: str) -> subprocess.CompletedProcess[str]:
     environ = {**os.environ, "FLOW_SERVICES_DIR": str(folder), **settings}
-    return subprocess.run(
-        [str(SERVICES), *words], env=environ, capture_output=True, text=True, timeout=300
-    )
+    result = subprocess.run([str(SERVICES), *words], env=environ, capture_output=True, text=True)
+    skip_if_unavailable(result)
+    return result
 
 
 def _databases_as_told(told: str, folder: Path) -> str:
@@ -88,7 +84,7 @@ def test_one_command_starts_a_metastore_with_kerberos(tmp_path: Path) -> None:
     name = "hive-metastore"
     with service_folder() as folder:
         try:
-            port = str(free_port())
+            port = str(free_port(count=2))
             first = _services(folder, "start", name, "--kerberos", FLOW_SERVICES_PORT=port)
             assert first.returncode == 0, first.stderr
             assert _databases_as_told(first.stdout, tmp_path) == "default"

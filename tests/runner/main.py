@@ -41,6 +41,12 @@ class Request:
     pytest_arguments: Sequence[str]
     coverage: bool
 
+    @property
+    def exit_first(self) -> bool:
+        """Whether the first failure ends the run, as with pytest's `-x`."""
+        pattern = re.compile(r"--exitfirst|-[lqsv]*x[lqsv]*")
+        return any(map(pattern.fullmatch, self.pytest_arguments))
+
 
 @dataclass
 class Result:
@@ -72,23 +78,27 @@ def parse(arguments: Sequence[str]) -> Request:
         usage="%(prog)s [--all] [--suite NAME] [--skip NAME] [--coverage] [pytest arguments]",
         description="Run the core suite, which needs only Python, or other suites.\n"
         "Paths and -k select tests within these suites.",
-        epilog="suites:\n" + "\n".join(f"  {name:<15}{text}" for name, text in SUITES.items()),
+        epilog="suites:\n"
+        + "\n".join(f"  {name:<15}{contents}" for name, contents in SUITES.items()),
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
     )
     parser.add_argument(
         "--all",
         action="store_true",
-        help="run all suites except extended and kubernetes; downloads servers, and installs "
-        "Debian packages if run as root",
+        help="run all suites except extended and kubernetes (downloads servers, and installs "
+        "Debian packages if run as root)",
     )
     for option, verb in (("--suite", "run"), ("--skip", "omit")):
-        text = f"{verb} this suite; can be repeated"
+        usage = f"{verb} this suite (can be repeated)"
         parser.add_argument(
-            option, action="append", default=[], choices=SUITES, metavar="NAME", help=text
+            option, action="append", default=[], choices=SUITES, metavar="NAME", help=usage
         )
     parser.add_argument("--coverage", action="store_true", help="report coverage by package")
     options, others = parser.parse_known_args(arguments)
+
+    if any(argument.startswith(("--junitxml", "--junit-xml")) for argument in others):
+        parser.error("--junitxml is not supported, because each stage would overwrite the file")
 
     targets, pytest_arguments = [], []
     directories = [ROOT / path for stage in stages() for path in stage.paths]
@@ -142,21 +152,20 @@ def _run(request: Request, run: Path) -> int:
             threads.append(thread)
             continue
         _run_stage(stage, request, run, result, False)
-        if _aborts_run(result, request):
-            return 2 if result.exit_code == ExitCode.USAGE_ERROR else 1
+        if result.exit_code == ExitCode.USAGE_ERROR:
+            return 2
+        if result.exit_code < 0 or (result.failed and request.exit_first):
+            # The supervisor kills the background stage and the remaining servers.
+            finished = results[len(threads) : results.index(result) + 1]
+            return _summarize(
+                request, finished, startup.retries(run), [], time.monotonic() - started
+            )
     for thread in threads:
         thread.join()
     leaks = leaked_processes()
     if request.coverage and any(result.passed for result in results):
         coverage_report.print_report(run)
     return _summarize(request, results, startup.retries(run), leaks, time.monotonic() - started)
-
-
-def _aborts_run(result: Result, request: Request) -> bool:
-    """Return whether pytest was killed, rejected its arguments, or was asked to stop early."""
-    if result.exit_code < 0 or result.exit_code == ExitCode.USAGE_ERROR:
-        return True
-    return result.failed and bool({"-x", "--exitfirst"} & set(request.pytest_arguments))
 
 
 def _run_stage(stage: Stage, request: Request, run: Path, result: Result, tagged: bool) -> None:
@@ -184,21 +193,24 @@ def _run_stage(stage: Stage, request: Request, run: Path, result: Result, tagged
             for line in process.stdout or ():
                 os.write(sys.stdout.fileno(), stage.name.encode() + b": " + line)
             result.exit_code = _wait(process)
+        if report.exists():
+            _read_report(report, result)
+        elif not result.failed:  # for example, a test called os._exit(0)
+            print("error: pytest exited before the end of its tests", file=sys.stderr)
+            result.exit_code = ExitCode.INTERNAL_ERROR
     except UnavailableError as error:
         result.exit_code = ExitCode.OK
         result.skip_reasons.append(str(error))
     except subprocess.CalledProcessError as error:
         print(f"error: cannot set up {stage.name}: {error}", file=sys.stderr)
     result.duration_s = time.monotonic() - started
-    if report.exists():
-        _read_report(report, result)
 
 
 def _wait(process: subprocess.Popen[bytes]) -> int:
     try:
         return process.wait()
     except KeyboardInterrupt:
-        process.wait()  # pytest prints its report; the supervisor limits the time
+        process.wait()  # for pytest's report, within the supervisor's time limit
         raise
 
 
@@ -209,7 +221,7 @@ def _read_report(report: Path, result: Result) -> None:
             result.failed_tests.append(f"{case.get('classname')}::{case.get('name')}")
         elif skipped is not None and skipped.get("type") != "pytest.xfail":
             result.skip_reasons.append(skipped.get("message", ""))
-        else:
+        elif case.get("name"):  # an unfinished test has no name
             result.passed += 1
 
 

@@ -72,10 +72,13 @@ class Stage:
 def stages() -> list[Stage]:
     """Return all stages in the order in which they start."""
     cores = min(len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1, 8)
-    computing = ("-n", str(cores), "--dist", "worksteal")
+    # xdist would run a test again after it has crashed its worker.
+    no_retry = "--max-worker-restart=0"
+    by_group = ("--dist=loadgroup", "--no-loadscope-reorder", no_retry)
+    computing = (f"-n{cores}", "--dist=worksteal", no_retry)
     # Tests with processes and servers spend a third of their time waiting.
-    waiting = ("-n", str(cores + (cores + 1) // 2), "--dist", "loadgroup", "--no-loadscope-reorder")
-    clusters = ("-n", "2", "--dist", "loadgroup", "--no-loadscope-reorder")
+    waiting = (f"-n{cores + (cores + 1) // 2}", *by_group)
+    clusters = ("-n2", *by_group)
     general = ("core", "slow", "external", "extended")
     plugins = [path.parent for path in sorted(ROOT.glob("plugins/*/tests"))]
     return [

@@ -47,6 +47,7 @@ def supervise(run: Callable[[], int], clean_up: Callable[[], None]) -> int:
 
     Returns:
         The exit code of `run`, or 128 plus the number of the signal that stopped the run.
+        After Ctrl-C, the process dies of SIGINT instead.
     """
     _become_subreaper()
     read_end, write_end = os.pipe()
@@ -68,6 +69,10 @@ def supervise(run: Callable[[], int], clean_up: Callable[[], None]) -> int:
     exit_code = _wait_for(guardian)
     _kill_descendants()
     clean_up()
+    if received and received[0] == signal.SIGINT:
+        # A calling shell script stops only if its child dies of the signal.
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+        signal.raise_signal(signal.SIGINT)
     return 128 + received[0] if received else exit_code
 
 
@@ -148,6 +153,8 @@ def _exit_with(function: Callable[[], int]) -> NoReturn:
         exit_code = function()
     except KeyboardInterrupt:
         exit_code = 128 + signal.SIGINT
+    except BrokenPipeError:
+        exit_code = 128 + signal.SIGPIPE
     except BaseException:
         traceback.print_exc()
     finally:

@@ -20,11 +20,7 @@ __all__ = ["REALM", "Kdc"]
 
 
 class Kdc:
-    """The KDC; users have their name as their password.
-
-    Raises:
-        HadoopError: Kerberos' programs are not installed, and cannot be.
-    """
+    """The KDC; users have their name as their password."""
 
     def __init__(self, folder: Path) -> None:
         home = Home(folder / "kdc")

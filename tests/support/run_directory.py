@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 
 #: Names the run's directory. It is not set when pytest is started directly.
-VARIABLE = "FLOWYARN_TEST_RUN"
+VARIABLE = "FLOWYARN_TEST_DIRECTORY"
 DISK, MEMORY = Path("/tmp"), Path("/dev/shm")
 
 

@@ -118,7 +118,14 @@ class Service:
 
     def _script(self, action: str, *flags: str, **settings: str) -> CompletedProcess[str]:
         command = [str(SERVICES), action, self._name, *flags]
-        return subprocess.run(command, env=self._environ | settings, capture_output=True, text=True)
+        # In its own session, the server does not receive Ctrl-C before its fixture stops it.
+        return subprocess.run(
+            command,
+            env=self._environ | settings,
+            capture_output=True,
+            text=True,
+            start_new_session=True,
+        )
 
     def _run(self, action: str, *flags: str, **settings: str) -> CompletedProcess[str]:
         done = self._script(action, *flags, **settings)

@@ -12,13 +12,14 @@ import socket
 import ssl
 import struct
 import sys
-import time
 import traceback
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from typing import Any, TypeVar
 
 import pytest
+from deadline import DEADLINE_S
 
 from flowyarn_engine.network.handshake import DATA_PROTOCOL
 
@@ -170,19 +171,28 @@ def garbage() -> list[bytes]:
     ]
 
 
-def hold(address: Any, data: bytes, count: int, seconds: float) -> int:
-    """Open connections, say half of something on each, and keep them; how many there were."""
-    held = []
-    try:
-        for _ in range(count):
-            try:
-                connection = socket.create_connection(address, timeout=PATIENCE_S)
-                connection.sendall(data)
-                held.append(connection)
-            except OSError:
-                break
-        time.sleep(seconds)
-        return len(held)
-    finally:
-        for connection in held:
-            connection.close()
+@contextmanager
+def idle_connections(address: Any, data: bytes, count: int) -> Iterator[None]:
+    """Open up to `count` connections as another user, send `data` on each, and keep them open."""
+    if os.geteuid() != 0:
+        pytest.skip("needs root")
+    ours, theirs = socket.socketpair()
+
+    def hold() -> None:
+        connections = []
+        with suppress(OSError):  # the server may refuse or close connections
+            for _ in range(count):
+                connections.append(socket.create_connection(address, timeout=PATIENCE_S))
+                connections[-1].sendall(data)
+        theirs.sendall(b"r")  # ready
+        theirs.recv(1)
+
+    with ours, theirs, ThreadPoolExecutor(1) as pool:
+        holder = pool.submit(as_stranger, hold)
+        try:
+            ours.settimeout(DEADLINE_S)
+            ours.recv(1)
+            yield
+        finally:
+            ours.sendall(b"s")  # stop
+        holder.result()

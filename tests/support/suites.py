@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Generator
 from pathlib import Path
+from typing import TypeVar
 
 import pytest
 from requirements import PYTHON_ONLY_VARIABLE
@@ -15,6 +16,8 @@ from server_pool import servers_of
 
 _TESTS = Path(__file__).parents[1]
 _PYTHON_ONLY = ("core", "slow")
+
+Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
 
 def suite_of(item: pytest.Item) -> str:
@@ -57,8 +60,16 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Fail a skipped test whose reason does not name a missing requirement."""
-    report = yield
+    return _check_skip_reason((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    return _check_skip_reason((yield))
+
+
+def _check_skip_reason(report: Report) -> Report:
+    """Turn a skip into a failure if its reason does not name a missing requirement."""
     if report.skipped and isinstance(report.longrepr, tuple):
         reason = report.longrepr[2].removeprefix("Skipped: ")
         if not reason.startswith("needs "):

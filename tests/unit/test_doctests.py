@@ -12,7 +12,7 @@ from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.table import StreamTableEnvironment
 
 ROOT = Path(__file__).parents[2]
-# Searching the text is much faster than importing every module during collection.
+# Searching the files is much faster than importing every module during collection.
 MODULES = sorted(
     ".".join(path.relative_to(package.parent).with_suffix("").parts).removesuffix(".__init__")
     for package in (ROOT / "flowyarn", ROOT / "engine" / "flowyarn_engine")

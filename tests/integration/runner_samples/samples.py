@@ -46,6 +46,11 @@ def test_fails_once() -> None:
     assert not is_first_attempt
 
 
+def test_exits_process() -> None:
+    log("attempt")
+    os._exit(0)
+
+
 def test_skips_without_requirement() -> None:
     pytest.skip("not today")
 

@@ -159,7 +159,7 @@ class Visitor:
         os.close(self.write)
 
 
-def test_background_thread_runs_the_loop_while_the_main_thread_is_away(loop: Loop) -> None:
+def test_background_thread_runs_the_loop_while_the_main_thread_is_busy(loop: Loop) -> None:
     visitor = Visitor(loop)
     for _ in range(4):
         os.write(visitor.write, b"x")

@@ -15,7 +15,6 @@ EXAMPLE = Path(__file__).parents[2] / "examples" / "jobs"
 @pytest.mark.timeout(1200)
 def test_a_folder_of_jobs_is_what_runs(user: User) -> None:
     shop = user.work / "shop"
-    shutil.rmtree(shop, ignore_errors=True)  # of an earlier attempt
     shutil.copytree(EXAMPLE, shop, ignore=shutil.ignore_patterns("__pycache__"))
     manifest, pages = shop / "jobs.yaml", shop / "pages.py"
     url = user.new_url()

@@ -38,12 +38,12 @@ def test_the_results_are_right_whatever_is_broken() -> None:
     assert Trial(1).run() == []
 
 
-@pytest.mark.external
+@pytest.mark.extended
 def test_the_results_are_right_whoever_leads() -> None:
     assert MasterTrial(1).run() == []
 
 
-@pytest.mark.external
+@pytest.mark.extended
 def test_the_copy_of_a_topic_is_right_whatever_is_broken() -> None:
     assert KafkaTrial(1).run() == []
 

@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import pytest
 from iceberg import SCHEMA, TYPE, commit_at_once, data_file, ids
-from services import Service, service_folder
+from services import Service
 
 from flowyarn.common import Row
 from flowyarn.connectors.iceberg.committer import IcebergCommitter
@@ -154,14 +154,11 @@ def test_snapshots_expire_and_a_commit_comes_again(catalog: CatalogLoader) -> No
 
 @pytest.fixture
 def own_server() -> Iterator[Service]:
-    with service_folder() as folder:
-        server = Service("iceberg-rest", folder)
-        server.start()
+    with Service.running("iceberg-rest") as server:
         yield server
-        server.stop()
 
 
-@pytest.mark.slow
+@pytest.mark.external
 def test_a_commit_waits_for_a_catalog_that_is_away(own_server: Service) -> None:
     uri = f"http://127.0.0.1:{own_server.port}"
     loader = new_table(CatalogLoader("lake", {"catalog-type": "rest", "uri": uri}))

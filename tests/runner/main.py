@@ -175,7 +175,8 @@ def _run_stage(stage: Stage, request: Request, run: Path, result: Result, tagged
     targets, report = targets_of(stage, request), run / f"{stage.name}.xml"
     arguments = [f"--junitxml={report}"]
     if stage.project == ROOT:
-        arguments.append(f"--suites={','.join(stage.collects or request.suites)}")
+        suites = stage.collects or [name for name in stage.suites if name in request.suites]
+        arguments.append(f"--suites={','.join(suites)}")
     if any(os.path.isdir(target) for target in targets) and "--pdb" not in request.pytest_arguments:
         arguments += stage.parallel_options
     launcher = coverage_report.pytest_launcher(run) if request.coverage else ["-m", "pytest"]

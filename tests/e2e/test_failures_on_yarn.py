@@ -11,6 +11,7 @@ import signal
 import subprocess
 import urllib.request
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 import psutil
@@ -110,7 +111,8 @@ class Session:
         """The processes of TaskManagers that run, by their ids."""
         found = {}
         for process in self.processes("yarn_task_manager"):
-            found[process.environ()["FLOW_TM_ID"]] = process
+            with suppress(psutil.Error, KeyError):  # the process is exiting
+                found[process.environ()["FLOW_TM_ID"]] = process
         return found
 
     def processes(self, word: str) -> list[psutil.Process]:

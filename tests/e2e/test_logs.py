@@ -15,6 +15,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any
 
+import psutil
 import pytest
 from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
@@ -172,7 +173,7 @@ def test_every_line_once_across_a_death_and_the_end(session: Session, hadoop: Ha
         ) as first:
             victim = follower.wait_for("first logged 3000")["container"]
             for process in hadoop.processes(victim):
-                with contextlib.suppress(ProcessLookupError):
+                with contextlib.suppress(psutil.NoSuchProcess):
                     process.send_signal(signal.SIGKILL)
             first.communicate(timeout=DEADLINE_S)
             assert first.returncode == 1

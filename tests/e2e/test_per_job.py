@@ -269,11 +269,7 @@ def test_after_the_master_died_the_client_hears_of_the_end(user: User) -> None:
     with started(user, "flow", "run", "-m", "yarn-cluster", *SIZES, "endless.py") as running:
         assert running.stdout and "has been submitted" in running.stdout.readline()
         application_id = newest(user)["id"]
-        [master] = [
-            one
-            for one in user.hadoop.processes(application_id)
-            if "com.anaconda.skein.ApplicationMaster" in one.cmdline() and one.name() == "java"
-        ]
+        [master] = user.hadoop.processes(application_id, "com.anaconda.skein.ApplicationMaster")
         master.kill()
         _, said = running.communicate(timeout=DEADLINE_S)
         assert running.returncode == 1
@@ -288,11 +284,7 @@ def test_the_client_stays_with_its_job_over_attempts(user: User) -> None:
     with started(user, "flow", "run", attempts, "-m", "yarn-cluster", *SIZES, "slow.py") as running:
         assert running.stdout and "has been submitted" in running.stdout.readline()
         application_id = newest(user)["id"]
-        [master] = [
-            one
-            for one in user.hadoop.processes(application_id)
-            if "com.anaconda.skein.ApplicationMaster" in one.cmdline() and one.name() == "java"
-        ]
+        [master] = user.hadoop.processes(application_id, "com.anaconda.skein.ApplicationMaster")
         master.kill()
         out, said = running.communicate(timeout=240)
     assert running.returncode == 0, said

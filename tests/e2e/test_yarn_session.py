@@ -246,11 +246,7 @@ def test_attaching_again_reads_commands(alice: User, session: str) -> None:
 
 def test_files_that_are_shipped(alice: User, session: str) -> None:
     """A folder and a file, in the folder of every container; whatever they are called."""
-    [master] = [
-        one
-        for one in alice.hadoop.processes(session)
-        if "yarn_job_manager" in " ".join(one.cmdline()) and one.name() != "bash"
-    ]
+    [master] = alice.hadoop.processes(session, "flowyarn_engine.entrypoint.yarn_job_manager")
     there = Path(master.cwd())
     assert (there / "data" / "words.txt").read_text() == "to be or not"
     assert (there / "one ü.txt").read_text() == "1"

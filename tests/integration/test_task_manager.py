@@ -10,7 +10,7 @@ from typing import Any
 import psutil
 import pytest
 from deadline import DEADLINE_S, HOUR_S
-from processes import await_condition
+from processes import await_condition, has_exited
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import FlowyarnError, JobFailedError
@@ -62,8 +62,7 @@ def test_a_killed_task_manager_is_noticed_and_takes_its_slots_along(cluster: Any
     cluster.task_manager.kill()
     await_condition(lambda: client.get_job_status().result() is JobStatus.FAILED)
     cluster.task_manager.wait(DEADLINE_S)
-    gone = (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD)
-    await_condition(lambda: not any(p.is_running() and p.status() not in gone for p in family))
+    await_condition(lambda: all(map(has_exited, family)))
     await_condition(lambda: not list(cluster.folder.glob("flowyarn-[!b]*")))
     cluster.start_task_manager()
     test_a_job_runs_and_its_output_is_tagged(cluster)

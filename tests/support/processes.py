@@ -26,6 +26,15 @@ def await_condition(
         time.sleep(pause_s)
 
 
+def has_exited(process: psutil.Process) -> bool:
+    """Return whether a process has exited, even if its parent has not reaped it yet."""
+    try:
+        dead = (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD)
+        return not process.is_running() or process.status() in dead
+    except psutil.NoSuchProcess:
+        return True
+
+
 def children() -> list[psutil.Process]:
     """All below this one and its zygotes, but for what stays until pytest ends: a zygote that rests
     between jobs, and multiprocessing's own."""

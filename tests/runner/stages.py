@@ -104,6 +104,10 @@ def stages() -> list[Stage]:
     ]
 
 
+def _first_on_path(directory: str) -> dict[str, str]:
+    return {"PYTHONPATH": os.pathsep.join(filter(None, [directory, os.environ.get("PYTHONPATH")]))}
+
+
 @contextmanager
 def _kafka_client_with_gssapi() -> Iterator[Interpreter]:
     result = subprocess.run(["scripts/install-kafka-gssapi"], capture_output=True, text=True)
@@ -111,7 +115,7 @@ def _kafka_client_with_gssapi() -> Iterator[Interpreter]:
     if result.returncode == UNAVAILABLE:
         raise UnavailableError(missing_requirement(result))
     result.check_returncode()
-    yield Interpreter(environ={"PYTHONPATH": result.stdout.strip()})
+    yield Interpreter(environ=_first_on_path(result.stdout.strip()))
 
 
 def _plugin_stage(plugin: Path) -> Stage:
@@ -124,7 +128,7 @@ def _plugin_stage(plugin: Path) -> Stage:
         subprocess.run([*pip, plugin], check=True)
         if subprocess.run([*pip, "-r", plugin / "tests" / "requirements.txt"]).returncode != 0:
             raise UnavailableError(f"needs the packages in {plugin.name}/tests/requirements.txt")
-        yield Interpreter(environ={"PYTHONPATH": str(target)})
+        yield Interpreter(environ=_first_on_path(str(target)))
 
     tests = str(plugin.relative_to(ROOT) / "tests")
     return Stage(plugin.name, ["plugins"], [tests], set_up=install, project=plugin)

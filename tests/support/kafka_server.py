@@ -24,6 +24,8 @@ class KafkaServer(Service):
     def __init__(self, name: str, folder: Path) -> None:
         super().__init__(name, folder)
         self.address = f"127.0.0.1:{self.port}"
+        self._tls_address = f"127.0.0.1:{self.port + 2}"
+        self._certificate = str(self.folder / "data" / "ca.pem")
         self._replicas = 1
         # Some tests make ACLs.
         self._environ["KAFKA_SUPERUSER"] = "User:ANONYMOUS"
@@ -32,12 +34,12 @@ class KafkaServer(Service):
     def secure(self) -> dict[str, str]:
         """Properties of a client for the other listener: TLS, and a password."""
         return {
-            "bootstrap.servers": f"127.0.0.1:{self.port + 2}",
+            "bootstrap.servers": self._tls_address,
             "security.protocol": "SASL_SSL",
             "sasl.mechanism": "SCRAM-SHA-512",
             "sasl.username": "flow",
             "sasl.password": self.password,
-            "ssl.ca.location": str(self.folder / "data" / "ca.pem"),
+            "ssl.ca.location": self._certificate,
         }
 
     def join(self, ports: Sequence[int]) -> None:
@@ -55,13 +57,13 @@ class KafkaServer(Service):
         self._environ["KAFKA_KERBEROS"] = str(realm)
         login = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true"
         return {
-            "bootstrap.servers": self.secure["bootstrap.servers"],
+            "bootstrap.servers": self._tls_address,
             "security.protocol": "SASL_SSL",
             "sasl.mechanism": "GSSAPI",
             "sasl.kerberos.service.name": "kafka",
             "sasl.jaas.config": f'{login} keyTab="{realm}/flow.keytab" principal="flow@FLOW.TEST";',
             "ssl.truststore.type": "PEM",
-            "ssl.truststore.location": self.secure["ssl.ca.location"],
+            "ssl.truststore.location": self._certificate,
         }
 
     @cached_property

@@ -40,7 +40,7 @@ def lines_in(folder: Path) -> list[str]:
     return [line for file in files for line in file.read_text().splitlines()]
 
 
-@pytest.mark.parametrize("parallelism", [1, 2])
+@pytest.mark.parametrize("parallelism", [pytest.param(1, marks=pytest.mark.slow), 2])
 def test_changes_good_and_bad_lose_nothing(
     tmp_path: Path,
     start_cluster: Callable[..., Any],

@@ -404,11 +404,13 @@ def test_user_functions_that_raise_in_process(run: Commands, place: str) -> None
 
 
 @pytest.mark.parametrize("place", PLACES)
+@pytest.mark.slow
 def test_user_functions_that_raise_on_a_cluster(cluster: Commands, place: str) -> None:
     check_raised(cluster, place, "-p", "2")
 
 
 @pytest.mark.parametrize("place", ["map", "key", "source", "sink"])
+@pytest.mark.slow
 def test_user_functions_that_raise_in_slots(run: Commands, place: str) -> None:
     check_raised(run, place, "-t", "local", "-p", "2")
 

@@ -343,6 +343,7 @@ ASKED = {
 
 
 @pytest.mark.parametrize("kind", ASKED)
+@pytest.mark.slow
 def test_the_command_alone_opens_pdb_at_the_failing_line(kind: str, run_folder: Path) -> None:
     failed(kind)
     question, answer = ASKED[kind]

@@ -347,6 +347,7 @@ def test_a_killed_task_manager_fails_the_job_without_a_heartbeat_timeout(cluster
     cluster.start_task_manager()
 
 
+@pytest.mark.slow
 def test_a_silent_task_manager_is_given_up_after_the_timeout(place: Place) -> None:
     cluster = Cluster(place.folder / "own", heartbeat_timeout="3 s")
     cluster.script("jobmanager", "start")

@@ -208,6 +208,7 @@ def test_programs_that_start_no_job(flow, program, code, text):
         "-pyfs app -pym app",
     ],
 )
+@pytest.mark.slow
 def test_programs_travel_with_their_modules_and_records_come_back(flow, line):
     code, out, err = flow.run(*line.split())
     assert (code, err) == (0, "")

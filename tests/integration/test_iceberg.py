@@ -102,6 +102,7 @@ def test_each_row_is_written_and_read_once(seed: int, catalog: CatalogLoader) ->
 
 
 @pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
 def test_the_latest_row_of_each_key_is_left(seed: int, catalog: CatalogLoader) -> None:
     """Rows come, change and go, in any division into checkpoints; jobs are killed."""
     rng = Random(seed)

@@ -68,7 +68,7 @@ def written(sink: Path) -> dict[int, int]:
     return rows(committed(sink))
 
 
-@pytest.mark.parametrize("parallelism", [1, 3])
+@pytest.mark.parametrize("parallelism", [pytest.param(1, marks=pytest.mark.slow), 3])
 def test_a_new_version_against_a_running_job(
     parallelism: int, start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
 ) -> None:

@@ -116,6 +116,7 @@ class Tally(MapFunction, CheckpointedFunction):
         (self.folder / self.name).write_text(f"{self.count} {self.sum}")
 
 
+@pytest.mark.slow
 def test_a_line_of_many_restarts_alone(start_cluster: Callable[..., Any], tmp_path: Path) -> None:
     cluster = start_cluster(task_managers=1, slots=3)
     env = cluster.environment()

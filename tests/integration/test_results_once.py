@@ -119,6 +119,7 @@ def test_processes_are_killed(start_cluster: Callable[..., Any], tmp_path: Path)
     assert written(out) == list(range(NUMBERS))
 
 
+@pytest.mark.slow
 def test_a_job_that_loses_a_slot_disturbs_no_other(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:

@@ -138,7 +138,7 @@ class Job:
         assert not [path for path in self.out.rglob(".*") if path.is_file()]
 
 
-@pytest.mark.parametrize("compacted", [0, 3])
+@pytest.mark.parametrize("compacted", [0, pytest.param(3, marks=pytest.mark.slow)])
 def test_a_job_is_stopped_changed_and_started_with_another_parallelism(
     start_cluster: Callable[..., Any], tmp_path: Path, compacted: int
 ) -> None:

@@ -111,6 +111,7 @@ def result(tables: TableEnvironment, query: str) -> Counter[tuple[Any, ...]]:
         "JOIN b ON c.k = b.k GROUP BY c.v",
     ],
 )
+@pytest.mark.slow
 def test_queries_give_what_sqlite_gives(
     query: str, batch: bool, database: sqlite3.Connection
 ) -> None:
@@ -118,6 +119,7 @@ def test_queries_give_what_sqlite_gives(
 
 
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
+@pytest.mark.slow
 def test_rows_are_counted_with_all(batch: bool) -> None:
     tables = session(batch)
     a, b = [Counter((v, s) for _, v, s in TABLES[name]) for name in "ab"]
@@ -232,6 +234,7 @@ def test_windows_of_a_file(kind: str, batch: bool, tmp_path: Path) -> None:
     ],
     ids=["join", "join by window_time", "top n", "groups of windows", "groups", "hop"],
 )
+@pytest.mark.slow
 def test_windows_in_local_time(query: str, tmp_path: Path) -> None:
     """An hour of this night is missing in New York; a watermark follows each row."""
     times = [f"2026-03-08 {4 + n // 6:02}:{n % 6}0:00Z" for n in range(36)]
@@ -329,6 +332,7 @@ def test_table_api_with_windows() -> None:
 
 
 @pytest.mark.parametrize("batch", [False, True], ids=["streaming", "batch"])
+@pytest.mark.slow
 def test_sessions_grouped_by_other_columns(batch: bool) -> None:
     rng, start = random.Random(5), datetime.datetime(2026, 1, 1)
     gap = datetime.timedelta(seconds=20)

@@ -157,6 +157,7 @@ def test_functions_get_points_in_time_by_the_sessions_clocks(tables: TableEnviro
     assert found == ([Row(midnight, midnight)], [Row(eleven)], [Row(eleven)] * 2)
 
 
+@pytest.mark.slow
 def test_arrays_are_those_of_numpy_for_pandas(tables: TableEnvironment) -> None:
     numbers, texts = DataTypes.ARRAY(INT), DataTypes.ARRAY(DataTypes.ARRAY(STRING))
     kind = row_of(a=numbers, b=texts, r=row_of(n=INT, c=numbers))

@@ -14,6 +14,8 @@ from flowyarn.table.expressions import col, lit, row_interval
 from flowyarn.table.udf import udaf
 from flowyarn.table.window import Session, Slide, Tumble
 
+pytestmark = pytest.mark.slow
+
 #: Key, time in ms, value. Each key's rows are in one file, in another order than that of time.
 READINGS = {
     "a": ["1,3000,4", "1,1000,1", "1,4000,8", "1,2000,2", "1,9000,16"],
@@ -63,7 +65,6 @@ def rows(table: Table) -> list[tuple[Any, ...]]:
         (True, "t", {1: [3, 12], 2: [3], 4: [3]}, {1: [7, 28], 4: [7]}),
     ],
 )
-@pytest.mark.slow
 def test_windows_of_rows(
     tmp_path: Path, parallelism: int, batch: bool, time: str, pairs: Any, triples: Any
 ) -> None:

@@ -17,6 +17,8 @@ from flowyarn.datastream.window import DeltaTrigger, GlobalWindows, TimeEvictor
 from flowyarn.table import DataTypes, Schema, StreamTableEnvironment, TableDescriptor
 from flowyarn.util.java_utils import get_j_env_configuration
 
+pytestmark = pytest.mark.slow
+
 
 class CarTime(TimestampAssigner):
     def extract_timestamp(self, value, record_timestamp):
@@ -111,7 +113,6 @@ def test_a_table_that_is_written(env, parallelism, capfd) -> None:
 
 
 @pytest.mark.parametrize("form", ["csv", "parquet"])
-@pytest.mark.slow
 def test_tables_in_files(env, collect, tmp_path, form) -> None:
     tables = StreamTableEnvironment.create(env)
     columns = f"(a BIGINT, b STRING) WITH ('connector'='filesystem', 'path'='{tmp_path}/t'"

@@ -176,7 +176,7 @@ def idle_connections(address: Any, data: bytes, count: int) -> Iterator[None]:
     """Open up to `count` connections as another user, send `data` on each, and keep them open."""
     if os.geteuid() != 0:
         pytest.skip("needs root")
-    ours, theirs = socket.socketpair()
+    control, holder_end = socket.socketpair()
 
     def hold() -> None:
         connections = []
@@ -184,15 +184,15 @@ def idle_connections(address: Any, data: bytes, count: int) -> Iterator[None]:
             for _ in range(count):
                 connections.append(socket.create_connection(address, timeout=PATIENCE_S))
                 connections[-1].sendall(data)
-        theirs.sendall(b"r")  # ready
-        theirs.recv(1)
+        holder_end.sendall(b"r")  # ready
+        holder_end.recv(1)
 
-    with ours, theirs, ThreadPoolExecutor(1) as pool:
+    with control, holder_end, ThreadPoolExecutor(1) as pool:
         holder = pool.submit(as_stranger, hold)
         try:
-            ours.settimeout(DEADLINE_S)
-            ours.recv(1)
+            control.settimeout(DEADLINE_S)
+            control.recv(1)
             yield
         finally:
-            ours.sendall(b"s")  # stop
+            control.sendall(b"s")  # stop
         holder.result()

@@ -18,6 +18,7 @@ from flowyarn.hadoop.application_folder import JOB_FILE, SECRET_FILE, JobResult
 from flowyarn_engine.entrypoint.specification import Specification
 from flowyarn_engine.graph.job_file import read_job
 from flowyarn_engine.jobmanager.job_manager import JobManager
+from flowyarn_engine.jobmanager.operator_events import has_collect_sink
 from flowyarn_engine.jobmanager.views import JobView
 from flowyarn_engine.rest.shapes import execution_result
 
@@ -98,8 +99,9 @@ class PerJob:
     """
 
     def __init__(self, path: Path, attached: bool) -> None:
-        self._attached = attached
         self._graph, self._blobs = read_job(path)
+        # `execute_and_collect` submits its job in detached mode, but fetches the records.
+        self._has_client = attached or has_collect_sink(self._graph)
         self.job_id = self._graph.job_id
 
     async def run(self, job_manager: JobManager, rest_url: str, keep: Keep) -> Outcome:
@@ -115,7 +117,7 @@ class PerJob:
             job = await job_manager.wait_ended(self.job_id)
         await keep(job)
         await job_manager.operations.wait_seen(CLIENT_PATIENCE_S)
-        if self._attached:
+        if self._has_client:
             await job_manager.results.wait_fetched(self.job_id, CLIENT_PATIENCE_S)
         return outcome_of_job(job)
 

@@ -22,7 +22,7 @@ from flowyarn.connectors.files.filesystems import absolute, is_local, join
 from flowyarn.datastream.externalized_checkpoint_retention import ExternalizedCheckpointRetention
 from flowyarn_engine.checkpoint.coordinator import CheckpointSettings
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
-from flowyarn_engine.jobmanager.operator_events import COLLECT_KIND
+from flowyarn_engine.jobmanager.operator_events import has_collect_sink
 
 #: The largest state that a task may send with its acknowledgement, whatever the option allows: it
 #: is one message (`rpc.frames.FRAME_BYTES_MAX`) with other things in it.
@@ -144,10 +144,7 @@ def checkpoint_settings(
     if graph.batch:
         interval = None
         may_restart = kept or get(options.RESTART_STRATEGY) not in (None, "none")
-        collects = any(
-            operator.kind == COLLECT_KIND for v in graph.vertices for operator in v.operators
-        )
-        at_end = may_restart and bool(committing_sinks(graph)) and not collects
+        at_end = may_restart and bool(committing_sinks(graph)) and not has_collect_sink(graph)
     if graph.batch and not graph.savepoint_path and not at_end:
         return None
     failures_max = LAST_FAILURES_MAX if at_end else job.get(options.CHECKPOINT_FAILURES)

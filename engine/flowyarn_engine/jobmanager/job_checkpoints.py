@@ -25,7 +25,7 @@ from flowyarn_engine.jobmanager.job_messages import (
     ToTaskManager,
     UseStorage,
 )
-from flowyarn_engine.jobmanager.operator_events import COLLECT_KIND, collected
+from flowyarn_engine.jobmanager.operator_events import collected, has_collect_sink
 from flowyarn_engine.jobmanager.states import ExecutionState
 from flowyarn_engine.jobmanager.storage_messages import (
     CloseStorage,
@@ -98,7 +98,7 @@ class JobCheckpoints:
         ]
         self._coordinators = {one.id: one.name for one in operators if one.has_coordinator}
         self._committing = committing_sinks(executions.graph)
-        self._collects = any(one.kind == COLLECT_KIND for one in operators)
+        self._collects = has_collect_sink(executions.graph)
 
     @property
     def commits(self) -> bool:

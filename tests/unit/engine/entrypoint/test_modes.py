@@ -18,27 +18,33 @@ from flowyarn_engine.entrypoint.modes import Outcome, PerJob, Session, mode_of
 from flowyarn_engine.entrypoint.specification import Specification
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.job_store import JobStore
+from flowyarn_engine.jobmanager.operator_events import COLLECT_KIND
 from flowyarn_engine.jobmanager.views import JobView
 from tests.unit.engine.jobmanager.graphs import graph
 
 JOB = "0123456789abcdef" * 2
 
 
-def job_zip(folder: Path) -> Path:
+def job_zip(folder: Path, collects: bool = False) -> Path:
+    job_graph = graph("source", JOB)
+    if collects:
+        job_graph.vertices[0].operators.add(id="collect", kind=COLLECT_KIND)
     with zipfile.ZipFile(folder / "job.zip", "w") as archive:
-        archive.writestr("job_graph", graph("source", JOB).SerializeToString())
+        archive.writestr("job_graph", job_graph.SerializeToString())
     return folder / "job.zip"
 
 
 class Run:
     """A JobManager without TaskManagers that lives for one job."""
 
-    def __init__(self, folder: Path, attached: bool, slot_timeout: str) -> None:
+    def __init__(
+        self, folder: Path, attached: bool, slot_timeout: str, collects: bool = False
+    ) -> None:
         configuration = Configuration({"slot.request.timeout": slot_timeout})
         self.job_manager = JobManager(configuration, SystemClock(), epoch="1-x")
         self.job_manager.start()
         self.kept: list[JobView] = []
-        mode = PerJob(job_zip(folder), attached)
+        mode = PerJob(job_zip(folder, collects), attached)
         assert mode.job_id == JOB
         self.work = asyncio.ensure_future(mode.run(self.job_manager, "", self._keep))
 
@@ -60,9 +66,10 @@ def test_an_application_ends_as_its_job_did(tmp_path: Path) -> None:
     assert "not enough slots" in outcome.diagnostics
 
 
-def test_a_client_that_waits_gets_its_result_first(tmp_path: Path) -> None:
+@pytest.mark.parametrize("collects", [False, True], ids=["attached", "detached with collect sink"])
+def test_per_job_cluster_waits_until_client_has_result(tmp_path: Path, collects: bool) -> None:
     async def scenario() -> None:
-        run = Run(tmp_path, attached=True, slot_timeout="10 ms")
+        run = Run(tmp_path, attached=not collects, slot_timeout="10 ms", collects=collects)
         while not run.job_manager.jobs():
             await asyncio.sleep(0)
         await run.job_manager.wait_ended(JOB)

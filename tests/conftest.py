@@ -18,7 +18,9 @@ pytest_plugins = ["server_pool", "suites"]
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 # How long an example takes says how busy the machine is; `timeout` in pyproject.toml is the limit.
-settings.register_profile("flowyarn", deadline=None)
+settings.register_profile("random", deadline=None, derandomize=False)
+# By default every run uses the same examples, so that a failure is caused by a change in the code.
+settings.register_profile("flowyarn", deadline=None, derandomize=True)
 settings.load_profile("flowyarn")
 
 

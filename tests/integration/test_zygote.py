@@ -14,6 +14,7 @@ from pathlib import Path
 import psutil
 import pytest
 from deadline import HOUR_S
+from processes import has_exited
 
 from flowyarn.errors import ClusterError
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -169,7 +170,7 @@ def test_a_killed_zygote_takes_its_slots_along() -> None:
         process = psutil.Process(child.pid)
         os.kill(zygote.pid, signal.SIGKILL)
         assert os.WTERMSIG(await child.exit) == signal.SIGKILL
-        while process.is_running() and process.status() != psutil.STATUS_ZOMBIE:
+        while not has_exited(process):
             await asyncio.sleep(0.002)
         assert not zygote.alive
         child.control.close()

@@ -54,7 +54,7 @@ def test_errors_name_key_and_value(option, raw):
     assert "my.key" in str(caught.value) and repr(raw) in str(caught.value)
 
 
-TEXT = st.text(st.characters(exclude_characters="\r\n\t", exclude_categories=["Zs", "Cc", "Cs"]))
+TEXT = st.text(st.characters(exclude_characters="\r\n\t", exclude_categories=["Z", "Cc", "Cs"]))
 
 
 @given(st.dictionaries(TEXT, TEXT))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -180,6 +181,13 @@ def test_sums_of_integers_on_columns(records: list, seed: int) -> None:
     )
 
 
+@pytest.fixture(autouse=True)
+def ignore_coverage_tracer(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The engine does not vectorize functions under a tracer, and `--coverage` installs one."""
+    if (tracer := sys.gettrace()) is not None:
+        monkeypatch.setattr(column_functions, "watched", lambda: sys.gettrace() is not tracer)
+
+
 @pytest.fixture
 def counted(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[int]]:
     """How many records were worked on as columns."""
@@ -267,7 +275,6 @@ def test_one_option_turns_it_off(counted: list[int]) -> None:
 
 
 def test_whoever_debugs_sees_every_call(counted: list[int]) -> None:
-    import sys
 
     harness = OperatorHarness(MapSpec(function=lambda r: r[1] + 1))
     before = sys.gettrace()

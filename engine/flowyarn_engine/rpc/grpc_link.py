@@ -415,6 +415,11 @@ async def connect(
         await channel.close(None)
         if isinstance(error, grpc.RpcError):
             raise _translate(error, f"the JobManager at {address} cannot be reached") from error
+        if isinstance(error, asyncio.InvalidStateError):
+            # gRPC raises this for a write to a call that a stopping JobManager has just ended.
+            raise ClusterUnreachableError(
+                f"the JobManager at {address} closed the connection during the handshake"
+            ) from error
         if isinstance(error, TimeoutError):
             raise ClusterUnreachableError(
                 f"the JobManager at {address} did not answer",

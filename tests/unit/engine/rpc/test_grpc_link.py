@@ -222,3 +222,18 @@ def test_clients_find_the_rest_server() -> None:
         assert answer.url == "http://here:8081"
 
     serve(test)
+
+
+def test_connect_reports_call_that_ends_before_a_write_as_unreachable(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A TaskManager retries only after this error, and exits after any other."""
+    shake_hands = grpc_link._shake_hands
+
+    async def after_end_of_call(call, secret):
+        await call.code()
+        return await shake_hands(call, secret)
+
+    monkeypatch.setattr(grpc_link, "_shake_hands", after_end_of_call)
+    with pytest.raises(ClusterUnreachableError, match="during the handshake"):
+        asyncio.run(grpc_link.connect("unix:/nonexistent/rpc.sock", SECRET))

@@ -185,7 +185,8 @@ def test_sums_of_integers_on_columns(records: list, seed: int) -> None:
 def ignore_coverage_tracer(monkeypatch: pytest.MonkeyPatch) -> None:
     """The engine does not vectorize functions under a tracer, and `--coverage` installs one."""
     if (tracer := sys.gettrace()) is not None:
-        monkeypatch.setattr(column_functions, "watched", lambda: sys.gettrace() is not tracer)
+        for module in (column_functions, reduce_columns):
+            monkeypatch.setattr(module, "watched", lambda: sys.gettrace() is not tracer)
 
 
 @pytest.fixture

@@ -513,6 +513,7 @@ def _translate(error: grpc.RpcError, what: str) -> ClusterError:
         grpc.StatusCode.UNAVAILABLE,
         grpc.StatusCode.DEADLINE_EXCEEDED,
         grpc.StatusCode.CANCELLED,  # the server is shutting down
+        grpc.StatusCode.INTERNAL,  # a write failed because the server closed the connection
     )
     if code in unreachable:
         return ClusterUnreachableError(

@@ -1,6 +1,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import random
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
@@ -237,3 +239,22 @@ def test_connect_reports_call_that_ends_before_a_write_as_unreachable(
     monkeypatch.setattr(grpc_link, "_shake_hands", after_end_of_call)
     with pytest.raises(ClusterUnreachableError, match="during the handshake"):
         asyncio.run(grpc_link.connect("unix:/nonexistent/rpc.sock", SECRET))
+
+
+def test_connect_to_stopping_server_fails_only_as_unreachable() -> None:
+    """About 2 % of these attempts end with a failed write, which gRPC reports as INTERNAL."""
+    delays = random.Random(0)
+
+    async def attempt(address: str) -> None:
+        await asyncio.sleep(delays.uniform(0, 0.01))
+        with contextlib.suppress(ClusterUnreachableError):
+            await (await connect(address, SECRET)).close()
+
+    async def test(address: str, job_manager: JobManager, server: ControlServer) -> None:
+        attempts = asyncio.gather(*[attempt(address) for _ in range(4)])
+        await asyncio.sleep(delays.uniform(0, 0.01))
+        await server.stop(0)
+        await attempts
+
+    for _ in range(60):
+        serve(test)

@@ -16,6 +16,8 @@ from run_directory import scratch_directory
 
 from flowyarn.datastream import StreamExecutionEnvironment
 
+LOG_LINES = 200
+
 
 class StandaloneCluster:
     """A JobManager and TaskManagers; `task_manager` is the one started last.
@@ -107,5 +109,7 @@ class StandaloneCluster:
             except subprocess.TimeoutExpired:
                 process.kill()
                 late.append(process.args)
+        for log in sorted(self.folder.glob("*.out")):  # pytest shows this output after a failure
+            print(f"--- {log.name} ---", *log.read_text().splitlines()[-LOG_LINES:], sep="\n")
         shutil.rmtree(self.folder)
         assert not late, f"did not end when told to: {late}"

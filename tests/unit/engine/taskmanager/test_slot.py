@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -170,20 +172,22 @@ def test_what_fails_on_a_thread_is_told_and_the_others_go_on(harness: Harness) -
     assert harness.states["fails"] == ["INITIALIZING", "FAILED"]
 
 
+@pytest.mark.skipif(
+    sys.gettrace() is not None and sys.version_info < (3, 12),
+    # A traced Python 3.11 makes no progress while another thread has a pending async exception.
+    reason="needs Python 3.12 or a run without --coverage",
+)
 def test_a_function_that_cannot_be_interrupted_does_not_hold_up_the_end(harness: Harness) -> None:
     """In the user's own process it cannot be killed: its thread is left behind."""
-    called, end = threading.Event(), threading.Event()
-
-    def block() -> None:
-        called.set()
-        end.wait(DEADLINE_S)
-
-    harness.add("blocks", 1, block, "INITIALIZING")
-    harness.add("runs", 0, lambda: called.wait(DEADLINE_S), "RUNNING")
+    sender, receiver = socket.socketpair()
+    # The first byte proves that the function is in the system call, where nothing interrupts it.
+    harness.add("blocks", 1, lambda: sender.sendall(bytes(16 << 20)), "INITIALIZING")
+    harness.add("runs", 0, lambda: receiver.recv(1), "RUNNING")
     harness.deploy.tasks.reverse()
-    harness.run()
-    assert "CANCELED" not in harness.states["blocks"]
-    end.set()
+    with sender, receiver:
+        receiver.settimeout(DEADLINE_S)
+        harness.run()
+        assert "CANCELED" not in harness.states["blocks"]
 
 
 def test_a_mistake_on_a_thread_ends_the_slot(

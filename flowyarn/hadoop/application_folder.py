@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import json
 import math
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -340,7 +341,8 @@ def remove_results(filesystem: AbstractFileSystem, base: str, before_ms: int) ->
         # HDFS gives the time in milliseconds, a local folder in seconds.
         written_ms = one.get("modification_time", 1000 * one.get("mtime", math.inf))
         if written_ms < before_ms:
-            filesystem.rm(one["name"])
+            with suppress(FileNotFoundError):  # another client removed the file first
+                filesystem.rm(one["name"])
 
 
 def _object(text: str | bytes) -> dict[str, Any]:

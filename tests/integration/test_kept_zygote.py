@@ -73,8 +73,9 @@ def test_jobs_at_the_same_time_have_one_each(tmp_path: Path) -> None:
     for thread in threads:
         thread.join(DEADLINE_S)
     assert len(set(found)) == 2
-    # Jobs that end at the same moment can both cache their zygote, so the next job may get either.
-    assert run(lambda _: os.getppid()) in found
+    # Either zygote may be cached, or both. A new one changes its pid when it is cached.
+    cached = zygotes()
+    assert run(lambda _: os.getppid()) in cached
 
 
 def test_a_job_finds_the_program_as_it_is_now(

@@ -203,15 +203,21 @@ def test_what_user_code_started_ends_with_the_slot() -> None:
 
 @pytest.mark.parametrize("how", ["finishes", "is cancelled", "loses its zygote"])
 def test_what_user_code_left_running_does_not_outlive_the_slot(tmp_path: Path, how: str) -> None:
-    def starts(detached: bool) -> None:
-        detached = detached and how != "loses its zygote"  # then only its group is known
-        process = subprocess.Popen(["sleep", str(HOUR_S)], start_new_session=detached)
-        (tmp_path / str(process.pid)).touch()
-        if how != "finishes":
-            time.sleep(HOUR_S)
+    class Starts(MapFunction):
+        # Blocking in `map` could stop the source before it has sent the other slot's record.
+        def open(self, runtime_context: Any) -> None:
+            is_first = runtime_context.get_index_of_this_subtask() == 0
+            detached = is_first and how != "loses its zygote"  # then only its group is known
+            process = subprocess.Popen(["sleep", str(HOUR_S)], start_new_session=detached)
+            (tmp_path / str(process.pid)).touch()
+            if how != "finishes":
+                time.sleep(HOUR_S)
+
+        def map(self, value: int) -> int:
+            return value
 
     env = environment()
-    env.from_collection([True, False]).rebalance().map(starts).print()
+    env.from_collection([1]).rebalance().map(Starts()).print()
     client = env.execute_async()
     await_condition(lambda: len(list(tmp_path.iterdir())) == 2)
     if how == "is cancelled":

@@ -19,13 +19,14 @@ from flowyarn.errors import ConfigurationError
 #: Patterns of keys whose values are secrets: they contain such a word, or name a key that opens
 #: something.
 _SECRET_WORD = (
-    r"(?:passw|passphrase|secret|token|credential|auth-params|basic-auth"
+    r"(?:passw|passphrase|secret|token|credential|auth-params|basic-auth|authorization|jaas"
+    r"|basic\.auth|key\.pem|\bpwd\b|\bsig\b"
     r"|(?:api|access|account|private|service|encryption)[._-]?key|[._-]key(?![\w.-]))"
 )
 _SECRET_KEY = re.compile(_SECRET_WORD, re.IGNORECASE)
 #: Patterns of secrets within a value: `user:password@` in a URL; `token=...` in its query,
 #: `password="..."`.
-_URL_PASSWORD = re.compile(r"(://[^/\s:@]*:)[^/\s]*(?=@)")
+_URL_PASSWORD = re.compile(r"(://[^/\s:@]*:(?!\d+/)|:thin:\w+/)[^\s']*(?=@)")
 _ASSIGNED_SECRET = re.compile(
     rf"""({_SECRET_WORD}[\w.-]*["']?\s*[=:]\s*)("[^"]*"|'[^']*'|[^\s&;,"']+)""", re.IGNORECASE
 )
@@ -156,10 +157,11 @@ def is_secret(key: str) -> bool:
 def hide_secrets(values: Mapping[str, str]) -> dict[str, str]:
     """The values as they may be shown: without those of secret keys, and secrets within others."""
     return {
-        key: HIDDEN if is_secret(key) else _without_secrets(value) for key, value in values.items()
+        key: HIDDEN if is_secret(key) else without_secrets(value) for key, value in values.items()
     }
 
 
-def _without_secrets(value: str) -> str:
+def without_secrets(value: str) -> str:
+    """Return a string without the passwords in its URLs and in assignments such as `token=...`."""
     value = _URL_PASSWORD.sub(rf"\1{HIDDEN}", value)
     return _ASSIGNED_SECRET.sub(rf"\1{HIDDEN}", value)

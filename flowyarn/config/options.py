@@ -249,6 +249,11 @@ CHECKPOINT_FAILURES: ConfigOption[int] = _option(
     "execution.checkpointing.tolerable-failed-checkpoints", _INTEGER, 0, minimum=0,
     description="How many checkpoints in a row may fail before the job does.",
 )
+CHECKPOINT_PERMISSIONS: ConfigOption[str] = _option(
+    "execution.checkpointing.permissions", _ENUM, "700", choices=("700", "750", "755", "770"),
+    description="Octal permissions of the directories of a job's checkpoints, savepoints and "
+    "dead-letter records. Their files get the same read permissions. Object stores ignore this.",
+)
 CHECKPOINT_DIR: ConfigOption[str | None] = _option(
     "execution.checkpointing.dir", _STRING, None,
     old=("state.checkpoints.dir", "state.backend.fs.checkpointdir"),
@@ -586,6 +591,11 @@ GATEWAY_PORT: ConfigOption[int] = _option(
     "sql-gateway.endpoint.rest.port", _INTEGER, 8083, minimum=0, maximum=PORT_MAX,
     description="Port at which it listens.",
 )
+GATEWAY_TOKEN: ConfigOption[str | None] = _option(
+    "sql-gateway.endpoint.rest.token", _STRING, None,
+    description="Token that clients of the gateway must send, at least 32 random characters. By "
+    "default it is derived from the cluster's secret. `flow sql-gateway token` prints it.",
+)
 GATEWAY_IDLE_TIMEOUT: ConfigOption[Duration] = _option(
     "sql-gateway.session.idle-timeout", _DURATION, _min(10),
     description="A session of which nothing is heard for so long is closed; 0: never.",
@@ -716,6 +726,13 @@ FAILED_RECORDS: ConfigOption[int] = _option(
     description="How many records each subtask may put aside because a user's function fails on "
     "them, while the job goes on; with one more it fails. For functions that get one record at a "
     "time: map, filter, flat_map and process functions, timers included. `flow debug` shows them.",
+)
+FAILED_RECORDS_DIR: ConfigOption[str | None] = _option(
+    "task.failed-records.dir", _STRING, None,
+    description="Directory for dead-letter records, as a path or URL that all machines reach. "
+    "flowyarn never deletes them. Default: `dead-letters` in `execution.checkpointing.dir` or "
+    "`high-availability.storageDir`. Without these, `.flowyarn/dead-letters` in the user's home "
+    "directory, which is on HDFS for YARN. Other clusters of several machines require a directory.",
 )
 CANCELLATION_INTERVAL: ConfigOption[Duration] = _option(
     "task.cancellation.interval", _DURATION, _s(30),
@@ -1246,6 +1263,10 @@ TABLE_CATALOG_PATH: ConfigOption[str | None] = _option(
     "table.catalog-store.file.path", _STRING, None,
     description="The folder of these files, which there has to be. They have the catalogs' "
     "passwords, too.",
+)
+TABLE_CATALOG_PERMISSIONS: ConfigOption[str] = _option(
+    "table.catalog-store.file.permissions", _ENUM, "600", choices=("600", "640", "644", "660"),
+    description="Octal permissions of the files of new catalogs. Object stores ignore this.",
 )
 MINI_BATCH: ConfigOption[bool] = _option(
     "table.exec.mini-batch.enabled", _BOOLEAN, True,

@@ -1,7 +1,7 @@
 import pytest
 
 from flowyarn.config.check import check, find, flink_keys, hide_secrets
-from flowyarn.config.options import all_options
+from flowyarn.config.options import GATEWAY_TOKEN, all_options
 from flowyarn.errors import ConfigurationError
 
 
@@ -111,6 +111,7 @@ def test_find():
         "db.PASSWORD",
         "ssh.passphrase",
         "google.credentials",
+        "sql-gateway.endpoint.rest.token",
     ],
 )
 def test_a_key_tells_that_its_value_is_a_secret(key):
@@ -120,7 +121,11 @@ def test_a_key_tells_that_its_value_is_a_secret(key):
 @pytest.mark.parametrize(
     "key",
     ["security.internal.secret-file", "rest.port", "execution.sorted-inputs.memory", "my.keys"]
-    + [option.key for option in all_options() if option.section != "Security"],
+    + [
+        option.key
+        for option in all_options()
+        if option.section != "Security" and option is not GATEWAY_TOKEN
+    ],
 )
 def test_other_values_are_shown(key):
     assert hide_secrets({key: "abc"}) == {key: "abc"}

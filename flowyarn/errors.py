@@ -7,6 +7,7 @@
     |   +-- SerializationError        a function or object of the user's cannot be shipped
     |   +-- TypeMismatchError         a record is not of its declared type
     |   +-- ArgumentTypeError         an argument of an API call is of the wrong kind
+    |   +-- ReadOnlyError             an inspecting command would change an external system
     |   +-- SqlError                  a statement of SQL is wrong; names line and column
     +-- JobError                      a job did not end well                         exit 1
     |   +-- JobFailedError            carries the user's own traceback
@@ -95,6 +96,12 @@ class UsageError(FlowyarnError):
 
 class ProgramError(FlowyarnError):
     """The user's program cannot be made into a job."""
+
+
+class ReadOnlyError(ProgramError):
+    """An inspecting command has blocked an effect on an external system."""
+
+    suppresses_restarts = True
 
 
 class SerializationError(ProgramError):

@@ -1,0 +1,121 @@
+"""Attribution of an effect to user code or to flowyarn, by the call stack.
+
+The innermost flowyarn frame decides. Frames of the standard library and of installed packages are
+neutral, because both sides use them. A thread without a flowyarn frame inherits the attribution of
+the code that started it, and everything else counts as user code.
+"""
+
+from __future__ import annotations
+
+import os
+import sysconfig
+import threading
+from types import FrameType
+from typing import Final, NamedTuple
+from weakref import WeakKeyDictionary
+
+#: Modules that call user code and have no effects of their own. An installed package that they
+#: call is user code.
+_USER_CODE_CALLERS: Final = (
+    "flowyarn.cep",
+    "flowyarn.datastream",
+    "flowyarn.deployment.entry",
+    "flowyarn.deployment.program_run",
+    "flowyarn.system.cloudpickle_io",
+    "flowyarn.table",
+    "flowyarn.testing.call_again",
+    "flowyarn.testing.own_record",
+    "flowyarn_engine.network.partitioner",
+    "flowyarn_engine.operators",
+)
+#: Modules that call only those operations of connectors, catalogs and sources that were declared
+#: free of side effects. The code that they call may connect wherever it is defined.
+_DECLARED_CALLERS: Final = (
+    "flowyarn.connectors.hybrid_source",
+    "flowyarn.connectors.source_reader",
+    "flowyarn.connectors.split_assigner",
+    "flowyarn.deployment.rehearsed_job",
+    "flowyarn.table.catalog_overlay",
+    "flowyarn.table.connectors",
+    "flowyarn.table.operators.lookup",
+    "flowyarn.table.outside_tables",
+    "flowyarn_engine.coordination",
+    "flowyarn_engine.operators.sources.operator",
+)
+#: Modules of the standard library that start processes only to query the system.
+_HARMLESS: Final = ("ctypes.util", "platform", "uuid")
+_OWN_PACKAGES: Final = ("flowyarn", "flowyarn_engine")
+_LIBRARY_PREFIXES: Final = ("<", os.path.dirname(os.__file__), sysconfig.get_path("platstdlib"))
+
+
+class Caller(NamedTuple):
+    """The user code that is responsible for an effect.
+
+    Attributes:
+        description: The function, such as `notify()`.
+        location: The file and line.
+        is_library_import: Whether a library causes the effect while it is being imported.
+    """
+
+    description: str
+    location: str
+    is_library_import: bool = False
+
+
+_UNKNOWN: Final = Caller("a thread", "no Python caller")
+_thread_origins: WeakKeyDictionary[threading.Thread, Caller | None] = WeakKeyDictionary()
+
+
+def record_thread_start(thread: threading.Thread, frame: FrameType) -> None:
+    """Attribute a new thread to the code that starts it."""
+    caller = user_caller(frame)
+    _thread_origins[thread] = caller and caller._replace(is_library_import=False)
+
+
+def user_caller(frame: FrameType | None) -> Caller | None:
+    """Return the user code that is responsible for a frame, or None if flowyarn is."""
+    user_frame = outermost = None
+    is_import = False
+    while frame is not None:
+        module = _module_name(frame)
+        if module.partition(".")[0] in _OWN_PACKAGES and not module.startswith(__package__):
+            if module.startswith(_DECLARED_CALLERS):
+                return None
+            if user_frame is None and not module.startswith(_USER_CODE_CALLERS):
+                return None
+            return _caller(user_frame or outermost or frame, is_import)
+        if user_frame is None:
+            if module in _HARMLESS and _is_library(frame):
+                return None
+            is_import = is_import or module.startswith("importlib._bootstrap")
+            user_frame = None if _is_library(frame) else frame
+        if not module.startswith(__package__):
+            outermost = frame
+        frame = frame.f_back
+    if user_frame is not None:
+        return _caller(user_frame, is_import)
+    return _thread_origins.get(threading.current_thread(), _UNKNOWN)
+
+
+def _caller(frame: FrameType, is_import: bool) -> Caller:
+    code = frame.f_code
+    name = "the program" if code.co_name == "<module>" else f"{code.co_name}()"
+    return Caller(name, f"{os.path.basename(code.co_filename)}, line {frame.f_lineno}", is_import)
+
+
+def _module_name(frame: FrameType) -> str:
+    # The spec has the real name of a module that runs as `__main__`.
+    name = getattr(frame.f_globals.get("__spec__"), "name", None)
+    if name == "_frozen_importlib":
+        return "importlib._bootstrap"
+    return str(name or frame.f_globals.get("__name__", ""))
+
+
+def _is_library(frame: FrameType) -> bool:
+    path = frame.f_code.co_filename
+    return (
+        path.startswith(_LIBRARY_PREFIXES)
+        or f"{os.sep}site-packages{os.sep}" in path
+        or f"{os.sep}dist-packages{os.sep}" in path
+        or _module_name(frame).startswith(__package__)
+    )

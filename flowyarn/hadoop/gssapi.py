@@ -194,16 +194,19 @@ class SecurityContext:
         _call("wrap", c_uint32(), self._context, *level, byref(given), byref(state), byref(out))
         return _taken(out)
 
-    def unwrap(self, data: bytes) -> bytes:
-        """The message that the service has wrapped.
+    def unwrap(self, data: bytes, *, hidden: bool = False) -> bytes:
+        """Return the message that the service has wrapped.
 
         Raises:
-            GssError: it was changed on its way.
+            GssError: If the message was changed, or `hidden` is true and it was not encrypted.
         """
         out, given, state, quality = _Buffer(), _buffer(data), c_int(), c_uint32()
         found = byref(given), byref(out), byref(state), byref(quality)
         _call("unwrap", c_uint32(), self._context, *found)
-        return _taken(out)
+        message = _taken(out)
+        if hidden and not state.value:
+            raise GssError("the service has sent an unencrypted message")
+        return message
 
     def close(self) -> None:
         """Forget the keys."""

@@ -33,9 +33,16 @@ from flowyarn.hadoop.metastore_types import (
     TableAnswer,
     TableRequest,
 )
-from flowyarn.hadoop.sasl import ByTicket, ByToken, SaslChannel, SaslRefusedError
+from flowyarn.hadoop.sasl import (
+    ByTicket,
+    ByToken,
+    SaslChannel,
+    SaslRefusedError,
+    required_protection,
+)
 from flowyarn.hadoop.thrift import BOOL, I16, I32, TEXT, Codec, list_of, struct_of
 from flowyarn.hadoop.tokens import container_credentials
+from flowyarn.system.read_only import reject_write
 from flowyarn.system.user import user_name
 
 #: The kind of the Metastore's delegation tokens.
@@ -80,11 +87,13 @@ class MetastoreSettings:
         addresses: "host:port" of each server; they have the same tables.
         principal: the server's, "hive/_HOST@REALM"; empty: there is no Kerberos.
         warehouse: the folder of tables of which nothing else is said.
+        protection: The weakest acceptable value of `hadoop.rpc.protection`, with Kerberos.
     """
 
     addresses: tuple[str, ...]
     principal: str = ""
     warehouse: str = ""
+    protection: str = "authentication"
 
     @staticmethod
     def of(folder: str | None = None, uris: str | None = None) -> MetastoreSettings:
@@ -112,7 +121,8 @@ class MetastoreSettings:
                 hint="hive.metastore.kerberos.principal = hive/_HOST@REALM",
             )
         addresses = tuple([_address(uri) for uri in uris.split(",") if uri.strip()])
-        return MetastoreSettings(addresses, principal, _value(site, "warehouse.dir"))
+        protection = required_protection(_core_site(folder) | site if has_kerberos else {})
+        return MetastoreSettings(addresses, principal, _value(site, "warehouse.dir"), protection)
 
     def as_site(self) -> dict[str, str]:
         """The keys of a `hive-site.xml` that says this, and nothing else."""
@@ -121,12 +131,23 @@ class MetastoreSettings:
             "hive.metastore.sasl.enabled": str(bool(self.principal)).lower(),
             "hive.metastore.kerberos.principal": self.principal,
             "hive.metastore.warehouse.dir": self.warehouse,
+            "hadoop.rpc.protection": self.protection,
         }
 
 
 def _value(site: Mapping[str, str], key: str) -> str:
     """A key by its name, which Hive 3 has made shorter."""
     return site.get(f"hive.metastore.{key}", site.get(f"metastore.{key}", ""))
+
+
+def _core_site(folder: str | None) -> dict[str, str]:
+    """Return Hadoop's settings. Those next to `hive-site.xml` take precedence."""
+    site: dict[str, str] = {}
+    for place in (os.environ.get("HADOOP_CONF_DIR"), folder or os.environ.get("HIVE_CONF_DIR")):
+        path = Path((place or "").removeprefix("file://")).expanduser() / "core-site.xml"
+        if place and path.is_file():
+            site |= site_files.read(path)
+    return site
 
 
 def _hive_site(folder: str | None, needed: bool) -> dict[str, str]:
@@ -273,8 +294,14 @@ class Metastore:
         self.ask("create_database", (_DATABASE, database), changes=True, exists=1)
 
     def drop_database(self, name: str, cascade: bool = False) -> None:
-        """Remove a database; `cascade`: with its tables. Raises NotThereError if there is none."""
-        given = (TEXT, name), (BOOL, True), (BOOL, cascade)
+        """Drop a database, and with `cascade` its contents, without deleting any file.
+
+        Its directory may hold the files of external tables and of tables that were renamed.
+
+        Raises:
+            NotThereError: If the database does not exist.
+        """
+        given = (TEXT, name), (BOOL, False), (BOOL, cascade)
         self.ask("drop_database", *given, changes=True, absent=1)
 
     def create_table(self, table: Table) -> None:
@@ -319,6 +346,8 @@ class Metastore:
             absent: the number of the error that says that something is not there.
             exists: the same for what is there already.
         """
+        if not call.startswith("get"):
+            reject_write(f"call {call} on the Hive Metastore")
         with self._lock:
             try:
                 if not changes:
@@ -333,10 +362,10 @@ class Metastore:
                 )
                 said = str(error).removeprefix("java.lang.RuntimeException: ") or "it says no more"
                 raise error_class(f"the Hive Metastore refuses {call}: {said}") from error
-            except SaslRefusedError as error:
+            except (SaslRefusedError, GssError) as error:
                 self.close()
                 raise AuthenticationError(
-                    "the Hive Metastore does not believe who this is", detail=str(error)
+                    "authentication with the Hive Metastore failed", detail=str(error)
                 ) from error
             except (OSError, thrift.ThriftError) as error:
                 self.close()
@@ -392,11 +421,12 @@ class Metastore:
             return channel
         token = container_credentials().of_kind(TOKEN_KIND)
         if token is not None and self._keytab is None:
-            return SaslChannel(channel, ByToken(token))
+            return SaslChannel(channel, ByToken(token, self.settings.protection))
         service, _, rest = self.settings.principal.partition("/")
         named = rest.partition("@")[0]
         try:
-            ticket = ByTicket(service, host if named == "_HOST" else named, self._keytab)
+            instance = host if named == "_HOST" else named
+            ticket = ByTicket(service, instance, self._keytab, self.settings.protection)
             return SaslChannel(channel, ticket)
         except GssError as error:
             raise refused(error) from error

@@ -12,7 +12,8 @@ import io
 import socket
 import struct
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from google.protobuf import proto
@@ -21,7 +22,7 @@ from google.protobuf.message import DecodeError
 from flowyarn.hadoop import name_node_pb2 as pb
 from flowyarn.hadoop.gssapi import GssError, Keytab
 from flowyarn.hadoop.kerberos import refused
-from flowyarn.hadoop.sasl import ByTicket
+from flowyarn.hadoop.sasl import HANDSHAKE_STEPS_MAX, ByTicket, required_protection
 from flowyarn.hadoop.tokens import Token
 
 #: How long a NameNode may take to answer (s).
@@ -41,13 +42,14 @@ class NameNode:
     Args:
         address: "host:port" of its RPC.
         keytab: to log in by; None: there is a ticket.
+        site: Hadoop's configuration, which names the NameNode's principal and the protection.
 
     Raises:
         OSError: it does not answer, or refuses, as one in standby does. So do the methods.
         AuthenticationError: there is no ticket for it.
     """
 
-    def __init__(self, address: str, keytab: Keytab | None) -> None:
+    def __init__(self, address: str, keytab: Keytab | None, site: Mapping[str, str]) -> None:
         host, _, port = address.rpartition(":")
         self._socket = socket.create_connection((host, int(port)), TIMEOUT_S)
         self._file = self._socket.makefile("rb")
@@ -55,7 +57,7 @@ class NameNode:
         self._calls = 0
         self._unwrapped = bytearray()
         try:
-            self._ticket = self._log_in(keytab)
+            self._ticket = self._log_in(keytab, host, site)
             self._send(self._frame(_CONTEXT_ID, pb.ConnectionContext(protocol=_PROTOCOL)))
         except BaseException as error:
             self.close()
@@ -85,17 +87,20 @@ class NameNode:
         self._file.close()
         self._socket.close()
 
-    def _log_in(self, keytab: Keytab | None) -> ByTicket:
+    def _log_in(self, keytab: Keytab | None, host: str, site: Mapping[str, str]) -> ByTicket:
         self._socket.sendall(_GREETING)
         offered = self._negotiate(pb.Sasl(state=pb.Sasl.NEGOTIATE)).ways
         way = next((one for one in offered if one.method == "KERBEROS"), None)
         if way is None:
             raise ConnectionError("it does not ask for Kerberos")
-        ticket = ByTicket(way.service, way.host, keytab)
+        _check_principal(f"{way.service}/{way.host}", host, site)
+        ticket = ByTicket(way.service, way.host, keytab, required_protection(site))
         said = self._negotiate(pb.Sasl(state=pb.Sasl.INITIATE, token=ticket.first(), ways=[way]))
-        while said.state == pb.Sasl.CHALLENGE:
+        for _ in range(HANDSHAKE_STEPS_MAX):
+            if said.state != pb.Sasl.CHALLENGE or ticket.done:
+                break
             said = self._negotiate(pb.Sasl(state=pb.Sasl.RESPONSE, token=ticket.answer(said.token)))
-        if not ticket.done:
+        if not ticket.done or said.state != pb.Sasl.SUCCESS:
             raise ConnectionError("it has not proved who it is")
         return ticket
 
@@ -135,6 +140,24 @@ class NameNode:
         data = bytes(self._unwrapped[:size])
         del self._unwrapped[:size]
         return data
+
+
+def _check_principal(advertised: str, host: str, site: Mapping[str, str]) -> None:
+    """Reject a server that names another principal than the configured one, as Hadoop does.
+
+    Otherwise the owner of any service key in the realm could impersonate the NameNode.
+    """
+    key = "dfs.namenode.kerberos.principal"
+    names = {host.lower(), socket.getfqdn(host).lower()}
+    # A pattern, and the keys of a federation, have a suffix.
+    patterns = [
+        value.partition("@")[0].replace("_HOST", name)
+        for setting, value in site.items()
+        if setting == key or setting.startswith(f"{key}.")
+        for name in names
+    ]
+    if not any(fnmatchcase(advertised, pattern) for pattern in patterns):
+        raise ConnectionError(f"its principal {advertised} does not match {key} in hdfs-site.xml")
 
 
 def _answer(read: Callable[[int], bytes], kind: type) -> Any:

@@ -1,7 +1,8 @@
 """SASL as Hadoop's Thrift servers want it: by a Kerberos ticket, or by a delegation token.
 
-Both sides send `status, length, data` until each believes the other, and `length, data` from then
-on. How far messages are protected the server says (`hadoop.rpc.protection`); the most is taken.
+Both sides send `status, length, data` until each has authenticated the other, and `length, data`
+from then on. The client selects the strongest protection that the server offers, and rejects a
+server that offers less than `hadoop.rpc.protection` requires.
 """
 
 from __future__ import annotations
@@ -13,9 +14,10 @@ import re
 import secrets
 import struct
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
+from flowyarn.errors import ConfigurationError
 from flowyarn.hadoop.gssapi import Keytab, SecurityContext
 from flowyarn.hadoop.thrift import Channel
 from flowyarn.hadoop.tokens import Token
@@ -25,6 +27,11 @@ _START, _OK, _BAD, _ERROR, _COMPLETE = 1, 2, 3, 4, 5
 #: GSSAPI's bits for the protection of messages: none, against changes, against readers as well.
 _PLAIN, _WHOLE, _HIDDEN = 1, 2, 4
 _LAYERS: Final = {b"auth-conf": _HIDDEN, b"auth-int": _WHOLE, b"auth": _PLAIN}
+#: The values of `hadoop.rpc.protection`, the weakest first.
+_PROTECTIONS: Final = {"authentication": _PLAIN, "integrity": _WHOLE, "privacy": _HIDDEN}
+#: The limits of a handshake. A Kerberos token with many groups has tens of kilobytes.
+_HANDSHAKE_BYTES_MAX: Final = 1 << 20
+HANDSHAKE_STEPS_MAX: Final = 8
 
 #: Texts from which DIGEST-MD5 derives its keys, one for each direction.
 _SIGNING: Final = b"Digest session key to %s signing key magic constant"
@@ -38,7 +45,22 @@ _PIECE_BYTES: Final = 60_000
 
 
 class SaslRefusedError(ConnectionError):
-    """The server does not believe who one is."""
+    """The server has rejected the client, or has failed to authenticate itself."""
+
+
+def required_protection(site: Mapping[str, str]) -> str:
+    """Return the weakest protection that `hadoop.rpc.protection` accepts.
+
+    Raises:
+        ConfigurationError: If the value is invalid.
+    """
+    text = site.get("hadoop.rpc.protection") or "authentication"
+    names = {name.strip().lower() for name in text.split(",")}
+    if not names <= _PROTECTIONS.keys():
+        raise ConfigurationError(
+            f"hadoop.rpc.protection must list {', '.join(_PROTECTIONS)}, got {text!r}"
+        )
+    return min(names, key=_PROTECTIONS.__getitem__)
 
 
 class Mechanism(ABC):
@@ -46,7 +68,7 @@ class Mechanism(ABC):
 
     Attributes:
         name: as SASL has it.
-        done: nothing more is to be said.
+        done: Whether the server has authenticated itself and the handshake is complete.
         layer: how messages are protected afterwards.
     """
 
@@ -58,6 +80,15 @@ class Mechanism(ABC):
     def wraps(self) -> bool:
         """Whether messages are protected at all."""
         return self.layer != _PLAIN
+
+    def _select_layer(self, offered: int, protection: str) -> None:
+        """Select the strongest of the offered layers, which are a bit mask."""
+        self.layer = next((layer for layer in _LAYERS.values() if offered & layer), 0)
+        if self.layer < _PROTECTIONS[protection]:
+            raise SaslRefusedError(
+                f"the server does not offer the protection {protection!r}, which "
+                "hadoop.rpc.protection requires"
+            )
 
     @abstractmethod
     def first(self) -> bytes:
@@ -83,11 +114,19 @@ class ByTicket(Mechanism):
         service: the first part of the server's principal, `hive`.
         host: of the server.
         keytab: to log in by; None: there is a ticket.
+        protection: The weakest acceptable protection; see `required_protection`.
     """
 
     name = b"GSSAPI"
 
-    def __init__(self, service: str, host: str, keytab: Keytab | None = None) -> None:
+    def __init__(
+        self,
+        service: str,
+        host: str,
+        keytab: Keytab | None = None,
+        protection: str = "authentication",
+    ) -> None:
+        self._protection = protection
         self._context = SecurityContext(f"{service}@{host}", keytab)
 
     def first(self) -> bytes:
@@ -98,8 +137,8 @@ class ByTicket(Mechanism):
             return self._context.step(challenge)
         # The first byte has the protections that the server accepts, the next three the size of its
         # buffer.
-        offered = self._context.unwrap(challenge)[0]
-        self.layer = next(layer for layer in (_HIDDEN, _WHOLE, _PLAIN) if offered & layer)
+        offer = self._context.unwrap(challenge)
+        self._select_layer(offer[0] if len(offer) == 4 else 0, self._protection)
         self.done = True
         size = 0 if self.layer == _PLAIN else _MESSAGE_BYTES_MAX
         return self._context.wrap(bytes([self.layer]) + size.to_bytes(3), hidden=False)
@@ -108,7 +147,7 @@ class ByTicket(Mechanism):
         return self._context.wrap(data, hidden=self.layer == _HIDDEN)
 
     def unwrap(self, data: bytes) -> bytes:
-        return self._context.unwrap(data)
+        return self._context.unwrap(data, hidden=self.layer == _HIDDEN)
 
 
 class ByToken(Mechanism):
@@ -116,7 +155,9 @@ class ByToken(Mechanism):
 
     name = b"DIGEST-MD5"
 
-    def __init__(self, token: Token) -> None:
+    def __init__(self, token: Token, protection: str = "authentication") -> None:
+        self._protection = protection
+        self._server_proof: bytes | None = None
         self._user = base64.b64encode(token.identifier)
         self._password = base64.b64encode(token.password)
         self._sent = self._received = 0
@@ -127,20 +168,28 @@ class ByToken(Mechanism):
     def answer(self, challenge: bytes) -> bytes:
         pairs = re.findall(rb'([\w-]+)=("[^"]*"|[^,]*)', challenge)
         given = {key: value.strip(b'"') for key, value in pairs}
-        if b"rspauth" in given:
+        if self._server_proof is not None:
+            if not hmac.compare_digest(given.get(b"rspauth", b""), self._server_proof):
+                raise SaslRefusedError("the server does not know the token's password")
             self.done = True
             return b""
-        offered = given.get(b"qop", b"auth").split(b",")
-        quality = next(name for name in _LAYERS if name in offered)
-        self.layer = _LAYERS[quality]
+        if b"nonce" not in given or b"realm" not in given:
+            raise SaslRefusedError("the server's challenge has no nonce or no realm")
+        offered = {name.strip() for name in given.get(b"qop", b"auth").split(b",")}
+        self._select_layer(sum(_LAYERS.get(name, 0) for name in offered), self._protection)
+        quality = next(name for name, layer in _LAYERS.items() if layer == self.layer)
         realm, nonce, own = given[b"realm"], given[b"nonce"], secrets.token_hex(16).encode()
         uri = b"null/" + realm
         login = _md5(b":".join([self._user, realm, self._password])) + b":" + nonce + b":" + own
-        request = b"AUTHENTICATE:" + uri + (b":" + b"0" * 32 if self.layer != _PLAIN else b"")
-        texts = _md5(login).hex(), nonce, b"00000001", own, quality, _md5(request).hex()
-        proof = _md5(
-            b":".join([text.encode() if isinstance(text, str) else text for text in texts])
-        )
+
+        def digest(method: bytes) -> bytes:
+            request = method + b":" + uri + (b":" + b"0" * 32 if self.layer != _PLAIN else b"")
+            return _hex_md5(
+                b":".join([_hex_md5(login), nonce, b"00000001", own, quality, _hex_md5(request)])
+            )
+
+        # The server's proof differs from the client's only in the method (RFC 2831, 2.1.3).
+        self._server_proof = digest(b"")
         self._set_keys(_md5(login))
         parts = {
             b"username": b'"%s"' % self._user,
@@ -150,7 +199,7 @@ class ByToken(Mechanism):
             b"cnonce": b'"%s"' % own,
             b"digest-uri": b'"%s"' % uri,
             b"maxbuf": str(_MESSAGE_BYTES_MAX).encode(),
-            b"response": proof.hex().encode(),
+            b"response": digest(b"AUTHENTICATE"),
             b"qop": quality,
         }
         if self.layer == _HIDDEN:
@@ -176,7 +225,8 @@ class ByToken(Mechanism):
         if self.layer == _HIDDEN:
             signed = self._ciphers[1](signed)
         text, signature = signed[:-10], signed[-10:]
-        if data[-4:] != number or signature != self._signature(1, number + text):
+        is_signed = hmac.compare_digest(signature, self._signature(1, number + text))
+        if data[-4:] != number or not is_signed:
             raise SaslRefusedError("a message was changed on its way")
         return text
 
@@ -186,6 +236,10 @@ class ByToken(Mechanism):
 
 def _md5(data: bytes) -> bytes:
     return hashlib.md5(data, usedforsecurity=False).digest()
+
+
+def _hex_md5(data: bytes) -> bytes:
+    return _md5(data).hex().encode()
 
 
 def _rc4(key: bytes) -> Callable[[bytes], bytes]:
@@ -204,7 +258,7 @@ class SaslChannel:
         mechanism: the proof.
 
     Raises:
-        SaslRefusedError: the server does not take it.
+        SaslRefusedError: If either side fails to authenticate, or the protection is too weak.
         GssError: there is no ticket for that server.
     """
 
@@ -214,17 +268,24 @@ class SaslChannel:
         self._left = bytearray()
         self._say(_START, mechanism.name)
         self._say(_OK, mechanism.first())
-        while True:
+        for _ in range(HANDSHAKE_STEPS_MAX):
             status, size = struct.unpack(">BI", self._take(5))
+            if status not in (_OK, _BAD, _ERROR, _COMPLETE) or size > _HANDSHAKE_BYTES_MAX:
+                raise SaslRefusedError("the server's response is not a SASL message")
             data = self._take(size)
             if status in (_BAD, _ERROR):
                 raise SaslRefusedError(data.decode(errors="replace"))
             if status == _COMPLETE:
                 if data and not mechanism.done:
                     mechanism.answer(data)
+                if not mechanism.done:
+                    break
                 return
+            if mechanism.done:
+                break
             answer = mechanism.answer(data)
             self._say(_COMPLETE if mechanism.done else _OK, answer)
+        raise SaslRefusedError("the server has not authenticated itself")
 
     def _say(self, status: int, data: bytes) -> None:
         self._inner.send(struct.pack(">BI", status, len(data)) + data)

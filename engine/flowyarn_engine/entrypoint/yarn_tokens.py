@@ -83,9 +83,17 @@ class TokenSource:
     Args:
         keytab: to log in by; None: there is a ticket.
         renewer: who renews them.
+        site: Hadoop's configuration, by which the NameNodes are authenticated.
     """
 
-    def __init__(self, keytab: Keytab | None, renewer: str, systems: Iterable[FileSystem]) -> None:
+    def __init__(
+        self,
+        keytab: Keytab | None,
+        renewer: str,
+        systems: Iterable[FileSystem],
+        site: Mapping[str, str],
+    ) -> None:
+        self._site = site
         self._keytab = keytab
         self._renewer = renewer
         self._systems = list(systems)
@@ -114,7 +122,7 @@ class TokenSource:
         problems = []
         for address in system.name_nodes:  # of two NameNodes one is in standby and refuses calls
             try:
-                with closing(NameNode(address, self._keytab)) as name_node:
+                with closing(NameNode(address, self._keytab, self._site)) as name_node:
                     token = for_service(name_node.new_token(self._renewer), system.service)
                     return token, name_node.renew(token) if renews else 0
             except OSError as error:
@@ -226,7 +234,9 @@ async def tokens_kept(
     if keytab is not None:
         site = container.hadoop_site()
         systems = file_systems(site, [site.get("fs.defaultFS", ""), *other_file_systems()])
-        keeper = TokenKeeper(TokenSource(keytab, container.user, systems).fetch, SystemClock())
+        keeper = TokenKeeper(
+            TokenSource(keytab, container.user, systems, site).fetch, SystemClock()
+        )
         running.append(asyncio.ensure_future(keeper.run(await keeper.begin(patience_s()))))
     hand_out = keeper.hand_out if keeper else None
     running.append(asyncio.ensure_future(keep_metastore_token(container.user, keytab, hand_out)))

@@ -31,7 +31,7 @@ def application_tokens(
     """
     renewer = hadoop.get("yarn.resourcemanager.principal")
     systems = file_systems(hadoop.values, [hadoop.default_fs, *others])
-    for_hdfs = TokenSource(None, renewer, systems).tokens()
+    for_hdfs = TokenSource(None, renewer, systems, hadoop.values).tokens()
     for_yarn = resource_manager.delegation_token(renewer)
     found = [*for_hdfs, for_service(for_yarn, ",".join(hadoop.resource_manager_addresses))]
     return [for_service(one, _by_address(hadoop, one.service)) for one in found]

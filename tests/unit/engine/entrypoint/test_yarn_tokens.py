@@ -152,7 +152,7 @@ def test_each_name_node_is_asked_and_says_why_it_gives_no_token() -> None:
         thread.start()
         three = FileSystem("ha-hdfs:ns", (f"127.0.0.1:{server.getsockname()[1]}",) * 3)
         with pytest.raises(ClusterError, match="ha-hdfs:ns gives no token") as caught:
-            TokenSource(None, "alice", [three]).fetch()
+            TokenSource(None, "alice", [three], {}).fetch()
         thread.join()
     reasons = [one.partition(": ")[2] for one in str(caught.value.detail).split("; ")]
     assert reasons == ["Standby: no", "it is no NameNode", "it has closed the connection"]

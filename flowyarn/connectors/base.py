@@ -37,10 +37,11 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
-from flowyarn.errors import ProgramError
+from flowyarn.errors import ProgramError, ReadOnlyError
 from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
 from flowyarn.system.clock import Clock
 from flowyarn.system.cloudpickle_io import dumps, loads
+from flowyarn.system.read_only import is_allowed
 
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
@@ -134,11 +135,13 @@ class SplitEnumeratorContext(Protocol):
     """What an enumerator may ask of the engine. Call from the enumerator's own thread only.
 
     Attributes:
+        source_id: Identifies this source of this job. It is the same after every restart.
         parallelism: how many readers there are.
         batch: RuntimeExecutionMode.BATCH: records may come in any order.
         makes_watermarks: the job has given the source a strategy that does.
     """
 
+    source_id: str
     parallelism: int
     batch: bool
     makes_watermarks: bool
@@ -248,6 +251,7 @@ class SourceReaderContext(Protocol):
     """What a reader may ask of the engine.
 
     Attributes:
+        source_id: See `SplitEnumeratorContext`.
         subtask_index: which reader this is, 0-based, of `parallelism`.
         configuration: the job's options, flat.
         output_type: the declared type of the source's records, where there is one.
@@ -259,6 +263,7 @@ class SourceReaderContext(Protocol):
         metric_group: for the source's own metrics, which are reported as the operator's.
     """
 
+    source_id: str
     subtask_index: int
     parallelism: int
     configuration: Mapping[str, str]
@@ -351,6 +356,9 @@ class Source(ABC):
 
     #: Whether the source ends by itself.
     boundedness: Boundedness = Boundedness.BOUNDED
+    #: Whether reading leaves the external system unchanged: no acknowledgments, no committed
+    #: offsets, no replication slots. `flow rehearse` rejects other sources; see `read_again`.
+    side_effect_free: bool = False
 
     @abstractmethod
     def create_enumerator(
@@ -375,21 +383,30 @@ class Source(ABC):
         return False
 
     def read_again(self, ends: dict[str, Any]) -> Source:
-        """The same source for jobs that are only tried out, each with the same records.
+        """Return a bounded copy of this source that is free of side effects, for rehearsals.
 
-        It ends where its input ends now, and leaves no trace, as the offsets of a group. May ask
-        the system that it reads. A source that ends by itself is taken to read the same again.
+        By default, a bounded source that declares `side_effect_free` returns itself. Override this
+        method to rehearse other sources. The copy must end where the input ends now and must leave
+        the external system unchanged. The method may query that system.
 
         Args:
-            ends: where parts of the input end, as text and numbers; it gets those that are not in
-                it yet. All jobs are given the same.
+            ends: The end positions that earlier runs of the rehearsal have used, as JSON values.
+                Add the missing ones, so that all runs read the same records.
 
         Raises:
-            ProgramError: what it has read is gone.
+            ProgramError: If the source cannot be read again without side effects.
         """
-        if self.boundedness is Boundedness.BOUNDED:
-            return self
-        raise ProgramError(f"{type(self).__name__} cannot be read a second time to the same end")
+        name = type(self).__name__
+        if self.boundedness is not Boundedness.BOUNDED:
+            raise ProgramError(f"{name} cannot be read a second time to the same end")
+        if not (self.side_effect_free or is_allowed(name)):
+            raise ReadOnlyError(
+                f"source {name} cannot be used in read-only mode",
+                detail="it does not declare that reading is free of side effects",
+                hint="set `side_effect_free = True` on its class if that is true, or pass "
+                f"--allow {name}",
+            )
+        return self
 
     def serialize_splits(self, splits: Sequence[Any]) -> bytes:
         """Splits as they are kept in checkpoints and sent to readers; by default pickled.

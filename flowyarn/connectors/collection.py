@@ -38,6 +38,8 @@ class CollectionSource(Source):
         type_info: the type of the elements, where declared.
     """
 
+    side_effect_free = True
+
     def __init__(self, elements: Iterable[Any], type_info: TypeInformation | None = None) -> None:
         self.elements = list(elements)
         self.type_info = type_info

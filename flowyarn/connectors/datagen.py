@@ -140,6 +140,7 @@ class DataGen(Connector):
     """See the module's text."""
 
     name = "datagen"
+    side_effect_free = True
     options = ("rows-per-second", "number-of-rows", "fields.")
 
     def check(self, table: TableDescriptor) -> None:

@@ -60,6 +60,9 @@ class HybridSource(Source):
         """Runs the readers one after the other."""
         return _Reader(context, self.sources)
 
+    def read_again(self, ends: dict[str, Any]) -> HybridSource:
+        return HybridSource([source.read_again(ends) for source in self.sources])
+
     def get_produced_type(self) -> TypeInformation | None:
         """What all sources say, if they agree."""
         first, *others = [source.get_produced_type() for source in self.sources]
@@ -234,6 +237,7 @@ class _InnerContext:
     """
 
     def __init__(self, context: SplitEnumeratorContext, index: int) -> None:
+        self.source_id = context.source_id
         self.parallelism = context.parallelism
         self.batch = context.batch
         self.makes_watermarks = context.makes_watermarks

@@ -41,6 +41,8 @@ class NumberSequenceSource(Source):
     it never gets there).
     """
 
+    side_effect_free = True
+
     def __init__(self, start: int, end: int) -> None:
         self.start = start
         self.end = end

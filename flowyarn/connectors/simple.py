@@ -13,6 +13,7 @@ class Print(Connector):
     """Writes rows to the tasks' standard output: `+I[a, 1]`."""
 
     name = "print"
+    side_effect_free = True
     options = ("print-identifier", "standard-error")
 
     def accepts(self, table: TableDescriptor) -> Accepts:
@@ -33,6 +34,7 @@ class Blackhole(Connector):
     """Takes rows, and drops them."""
 
     name = "blackhole"
+    side_effect_free = True
 
     def accepts(self, table: TableDescriptor) -> Accepts:
         return Accepts.CHANGES

@@ -101,7 +101,7 @@ class RowField:
     description: str | None = None
 
     def __str__(self) -> str:
-        return f"`{self.name}` {self.data_type}"
+        return f"`{self.name.replace('`', '``')}` {self.data_type}"
 
 
 class RowType(DataType):

@@ -14,8 +14,10 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.common.configuration import Configuration
 from flowyarn.errors import SqlError
 from flowyarn.missing import no_attribute
+from flowyarn.system.read_only import is_process_read_only, require_declaration
 from flowyarn.system.text import nearest
 from flowyarn.table import connectors
+from flowyarn.table.catalog_overlay import open_read_only
 from flowyarn.table.catalog_store import CatalogStore
 from flowyarn.table.outside_tables import ChangeableTables, OutsideTables, open_catalog
 from flowyarn.table.plan.relations import Relation
@@ -97,8 +99,13 @@ class Catalogs:
                 )
             self._open(catalog, options)
         elif catalog in self.outside:  # others make some, too
-            self.databases[catalog][:] = self.outside[catalog].databases()
+            self.databases[catalog][:] = self._external(catalog).databases()
         return self.databases[catalog]
+
+    def _external(self, catalog: str) -> OutsideTables:
+        """Return an external catalog. EXPLAIN may use one that was opened before it."""
+        require_declaration(self.outside[catalog], "catalog", catalog)
+        return self.outside[catalog]
 
     def has_database(self, catalog: str, database: str) -> bool:
         """Whether a catalog has a database; see `databases_of`."""
@@ -113,6 +120,7 @@ class Catalogs:
         """
         if catalog in self.catalog_names():
             raise SqlError(f"there is a catalog {catalog!r} already")
+        self.store.check_name(catalog)
         self._open(catalog, options)
         self.store.keep(catalog, options)
 
@@ -122,7 +130,7 @@ class Catalogs:
         if options.get("type") == "generic_in_memory":
             self.databases[catalog] = [options.get("default-database", "default")]
             return
-        outside = open_catalog(catalog, options)
+        outside = (open_read_only if is_process_read_only() else open_catalog)(catalog, options)
         self.databases[catalog] = outside.databases()
         self.outside[catalog] = outside
 
@@ -203,7 +211,7 @@ class Catalogs:
         catalog, database, name = path
         found = self.entries.get(path)
         if found is None and self.has_database(catalog, database) and catalog in self.outside:
-            return self.outside[catalog].table(database, name)
+            return self._external(catalog).table(database, name)
         return found
 
     def names(self, kind: type | None = None, place: tuple[str, str] | None = None) -> list[str]:
@@ -215,7 +223,7 @@ class Catalogs:
             if around == [catalog, database] and (kind is None or isinstance(entry, kind))
         }
         if kind is not View and catalog in self.outside:
-            found.update(self.outside[catalog].tables(database))
+            found.update(self._external(catalog).tables(database))
         return sorted(found)
 
     def put(self, names: Sequence[str], entry: TableDescriptor | View, *, replaces: bool) -> None:

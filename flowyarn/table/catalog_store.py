@@ -6,15 +6,18 @@ catalog is not kept: another system has it, or, for one in memory, nobody.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
-from typing import BinaryIO
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.connectors.files import filesystems as fs
 from flowyarn.errors import ConfigurationError
+from flowyarn.system.read_only import is_read_only
 
 _ENDING = ".yaml"
+#: The catalogs that were created or dropped (None) in read-only mode, by directory and name.
+_overlay: dict[tuple[str, str], dict[str, str] | None] = {}
 
 
 class CatalogStore:
@@ -50,8 +53,11 @@ class CatalogStore:
     def names(self) -> list[str]:
         """The catalogs that are kept."""
         folder = self._folder
-        files = [] if folder is None else fs.names(folder)
-        return sorted([file.removesuffix(_ENDING) for file in files if file.endswith(_ENDING)])
+        if folder is None:
+            return []
+        names = {file.removesuffix(_ENDING) for file in fs.names(folder) if file.endswith(_ENDING)}
+        names.update(name for directory, name in _overlay if directory == folder)
+        return sorted([name for name in names if _overlay.get((folder, name), {}) is not None])
 
     def find(self, name: str) -> dict[str, str] | None:
         """The options of a catalog; None if it is not kept.
@@ -62,6 +68,8 @@ class CatalogStore:
         folder = self._folder
         if folder is None or name not in self.names():
             return None
+        if (folder, name) in _overlay:
+            return _overlay[folder, name]
         import yaml
 
         path = fs.join(folder, name + _ENDING)
@@ -69,28 +77,51 @@ class CatalogStore:
             text = file.read()
         try:
             kept = yaml.load(text, yaml.BaseLoader)
-        except yaml.YAMLError as error:
+        except (yaml.YAMLError, RecursionError) as error:
             raise ConfigurationError(f"{path} is not YAML", detail=str(error)) from error
-        if not isinstance(kept, dict):
+        if not isinstance(kept, dict) or not all(isinstance(value, str) for value in kept.values()):
             raise ConfigurationError(f"{path} has no options: `key: value` was expected")
         return kept
 
     def keep(self, name: str, catalog: Mapping[str, str]) -> None:
-        """Write down the options of a new catalog, passwords too."""
+        """Store the options of a new catalog, including its passwords.
+
+        Raises:
+            ConfigurationError: If the name is not a valid file name.
+        """
         folder = self._folder
         if folder is None:
+            return
+        path = _path(folder, name)
+        if is_read_only():
+            _overlay[folder, name] = dict(catalog)
             return
         import yaml
 
         data = yaml.safe_dump(dict(catalog), allow_unicode=True).encode()
+        mode = int(self._configuration.get(options.TABLE_CATALOG_PERMISSIONS), 8)
+        fs.create_with_mode(path, data, mode)
 
-        def write(file: BinaryIO) -> None:
-            fs.write_all(file, data)
-
-        fs.write_anew(fs.join(folder, name + _ENDING), write)
+    def check_name(self, name: str) -> None:
+        """Raise `ConfigurationError` if a catalog of this name could not be stored."""
+        if (folder := self._folder) is not None:
+            _path(folder, name)
 
     def forget(self, name: str) -> None:
-        """Keep a catalog no longer."""
+        """Remove a catalog from the store."""
         folder = self._folder
-        if folder is not None:
-            fs.remove(fs.join(folder, name + _ENDING))
+        if folder is None or name not in self.names():
+            return
+        if is_read_only():
+            _overlay[folder, name] = None
+        else:
+            fs.remove(_path(folder, name))
+
+
+def _path(folder: str, name: str) -> str:
+    if re.search(r"[/\\%*?\[\x00-\x1f]|::", name):
+        raise ConfigurationError(
+            f"cannot store a catalog named {name!r}: the name is used as a file name",
+            hint="choose a name without control characters, `::` or any of / \\ % * ? [",
+        )
+    return fs.join(folder, name + _ENDING)

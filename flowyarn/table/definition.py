@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from flowyarn.table.sql.nodes import Column, Watermark
-from flowyarn.table.sql.writing import text, written
+from flowyarn.table.sql.writing import quoted, text, written
 from flowyarn.table.table_descriptor import TableDescriptor
 
 
@@ -18,11 +18,11 @@ def definition(path: tuple[str, str, str], table: TableDescriptor) -> str:
     schema = table.schema
     lines = list(map(_column, schema.columns))
     if schema.watermark is not None:
-        column = ".".join([f"`{part}`" for part in schema.watermark.column.split(".")])
+        column = quoted(*schema.watermark.column.split("."))
         lines.append(f"WATERMARK FOR {column} AS {expression_text(schema.watermark)}")
     if schema.primary_key:
         lines.append(f"PRIMARY KEY {_names(schema.primary_key)} NOT ENFORCED")
-    parts = [f"CREATE TABLE {'.'.join([f'`{one}`' for one in path])} {_block(lines)}"]
+    parts = [f"CREATE TABLE {quoted(*path)} {_block(lines)}"]
     if table.comment:
         parts.append(f"COMMENT {text(table.comment)}")
     if table.partition_keys:
@@ -32,7 +32,7 @@ def definition(path: tuple[str, str, str], table: TableDescriptor) -> str:
 
 
 def _column(column: Column) -> str:
-    parts = [f"`{column.name}`"]
+    parts = [quoted(column.name)]
     if column.expression is not None:
         parts.append(f"AS {expression_text(column)}")
     else:
@@ -45,7 +45,7 @@ def _column(column: Column) -> str:
 
 
 def _names(names: tuple[str, ...]) -> str:
-    return f"({', '.join([f'`{name}`' for name in names])})"
+    return f"({', '.join(map(quoted, names))})"
 
 
 def _block(lines: list[str]) -> str:

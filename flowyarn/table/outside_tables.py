@@ -8,11 +8,16 @@ from typing import Final, Protocol
 
 from flowyarn.errors import SqlError
 from flowyarn.system.plugins import Plugins
+from flowyarn.system.read_only import require_declaration
 from flowyarn.table.table_descriptor import TableDescriptor
 
 
 class OutsideTables(Protocol):
-    """Tables of another system, which a catalog shows."""
+    """The tables of an external catalog.
+
+    Set the class attribute `side_effect_free = True` if the constructor and these three methods
+    leave the external system unchanged. Read-only mode rejects catalogs without it.
+    """
 
     def databases(self) -> list[str]:
         """Its databases, the default one first."""
@@ -94,6 +99,7 @@ def open_catalog(name: str, options: Mapping[str, str]) -> OutsideTables:
             f"a catalog of type {catalog_type!r} is not supported",
             hint=f"WITH ('type' = 'generic_in_memory'), or {', '.join(_TYPES.names())}",
         )
+    require_declaration(make, "catalog type", str(catalog_type))
     tables: OutsideTables = make(options)
     if isinstance(tables, ChangeableTables):
         tables.called(name)

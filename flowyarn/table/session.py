@@ -11,6 +11,7 @@ from flowyarn.config import options
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.transformations import walk
 from flowyarn.records.data_types import DataTypes
+from flowyarn.system.read_only import read_only_scope
 from flowyarn.table import connectors
 from flowyarn.table.catalog import Catalogs, View
 from flowyarn.table.catalog_store import CatalogStore
@@ -30,6 +31,7 @@ from flowyarn.table.sinks import Insertion, write, written
 from flowyarn.table.sql.chains import too_deep
 from flowyarn.table.sql.nodes import Query
 from flowyarn.table.sql.tokens import SqlText
+from flowyarn.table.sql.writing import quoted
 from flowyarn.table.table_config import TableConfig
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.table_result import TableResult
@@ -114,7 +116,7 @@ class Session:
         """A name that SQL can use for a query; the same each time."""
         for path, entry in self.catalogs.entries.items():
             if isinstance(entry, View) and entry.relation is relation:
-                return ".".join([f"`{name}`" for name in path])
+                return quoted(*path)
         name = f"UnnamedTable${len(self.catalogs.entries)}"
         self.catalogs.put([name], View(relation), replaces=True)
         return name
@@ -184,6 +186,7 @@ class Session:
 
     # ---------------------------------------------------------------------------------- plans
 
+    @read_only_scope()
     def explain_insertions(
         self, insertions: Sequence[Insertion], details: Sequence[ExplainDetail] = ()
     ) -> str:
@@ -191,6 +194,7 @@ class Session:
         rows = [written(self.config.settings, insertion).rows for insertion in insertions]
         return self.explain(rows, details)
 
+    @read_only_scope()
     def explain(self, relations: Sequence[Relation], details: Sequence[ExplainDetail] = ()) -> str:
         """How queries would be carried out."""
         changes = ExplainDetail.CHANGELOG_MODE in details

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import singledispatchmethod
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.types import Row
+from flowyarn.config.check import check, hide_secrets, without_secrets
 from flowyarn.config.options import JARS
 from flowyarn.datastream.stream_execution_environment import left_out_because
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataTypes, RowField
+from flowyarn.system.read_only import read_only_scope
 from flowyarn.table.alteration import altered
 from flowyarn.table.catalog import View
 from flowyarn.table.connectors.old_options import renewed
@@ -51,6 +54,7 @@ from flowyarn.table.sql.nodes import (
 )
 from flowyarn.table.sql.statements import parse_statement
 from flowyarn.table.sql.tokens import SqlText
+from flowyarn.table.sql.writing import quoted
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.table_result import TableResult
 
@@ -84,9 +88,14 @@ def _python_function(target: str) -> Any:
 
 
 class Statements:
-    """Executes statements."""
+    """Executes statements.
 
-    def __init__(self, environment: TableEnvironment) -> None:
+    Args:
+        shows_secrets: Whether SHOW CREATE TABLE includes passwords. SET never lists them.
+    """
+
+    def __init__(self, environment: TableEnvironment, *, shows_secrets: bool = True) -> None:
+        self._shows_secrets = shows_secrets
         self._environment = environment
         self._session = environment._session
         self._catalogs = self._session.catalogs
@@ -141,6 +150,7 @@ class Statements:
         details = [ExplainDetail[one] for one in node.details]
         return _text(self._explained(node.statement, details))
 
+    @read_only_scope()
     def _explained(self, node: Node, details: Sequence[ExplainDetail] = ()) -> str:
         if isinstance(node, Query):
             return self._session.explain([self._relation(node)], details)
@@ -375,9 +385,8 @@ class Statements:
     def _(self, node: SetOption) -> TableResult:
         configuration = self._environment.get_config().get_configuration()
         if node.key is None:
-            return TableResult.of_texts(["key", "value"], sorted(configuration.to_dict().items()))
-        from flowyarn.config.check import check
-
+            values = hide_secrets(configuration.to_dict())
+            return TableResult.of_texts(["key", "value"], sorted(values.items()))
         checked = {node.key: node.value or ""}
         # An option without effect is not checked: each job warns of it.
         if left_out_because(node.key, node.value or "") is None:
@@ -455,9 +464,12 @@ class Statements:
 
     def _created(self, node: Show) -> str:
         entry = self._catalogs.find(node.path, self._text, node.position)
-        name = ".".join([f"`{one}`" for one in self._catalogs.path(node.path)])
+        name = quoted(*self._catalogs.path(node.path))
         if isinstance(entry, View):
-            return f"CREATE VIEW {name} AS {entry.text or 'a table of the Table API'}"
+            query = entry.text if self._shows_secrets else without_secrets(entry.text)
+            return f"CREATE VIEW {name} AS {query or 'a table of the Table API'}"
+        if not self._shows_secrets:
+            entry = replace(entry, options=hide_secrets(entry.options))
         return definition(self._catalogs.path(node.path), entry)
 
     @_run.register

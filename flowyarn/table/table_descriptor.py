@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
+from enum import Enum
 from typing import Any
 
 from flowyarn.common.config_options import ConfigOption, format_value
@@ -21,15 +22,24 @@ def format_prefix(option: str, name: str) -> str:
     return f"{option.removesuffix('format')}{name}."
 
 
+class PendingChange(Enum):
+    """A DDL statement that read-only mode has applied in memory only."""
+
+    CREATE = "create"
+    ALTER = "alter"
+
+
 @dataclass(frozen=True)
 class TableDescriptor:
-    """A table that is somewhere else: made by `for_connector`, or by CREATE TABLE."""
+    """The definition of an external table, from `for_connector` or CREATE TABLE."""
 
     connector: str
     schema: Schema = Schema()
     options: dict[str, str] = field(default_factory=dict)
     partition_keys: tuple[str, ...] = ()
     comment: str | None = None
+    #: The change that the external table lacks, because read-only mode has skipped it.
+    pending: PendingChange | None = None
 
     @staticmethod
     def for_connector(connector: str) -> TableDescriptor.Builder:

@@ -5,23 +5,26 @@ from __future__ import annotations
 import datetime
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
 from decimal import Decimal
 from typing import Any
+from uuid import uuid4
 
 import pytest
 from database_server import DatabaseServer
 from deadline import DEADLINE_S
+from external_systems import execute, with_clause
 from processes import await_condition
 
 from flowyarn.connectors.cdc.database import Change, Database, Start, Startup, StartupMode, Values
 from flowyarn.connectors.cdc.postgres.database import PostgresDatabase
 from flowyarn.connectors.cdc.postgres.log import Position, as_text
 from flowyarn.connectors.cdc.postgres.server import Server
-from flowyarn.connectors.cdc.postgres.slot import Slot
+from flowyarn.connectors.cdc.postgres.slot import ON_REQUEST, Slot
 from flowyarn.connectors.cdc.selection import Selection
-from flowyarn.errors import ConfigurationError, InputError, InputLostError
+from flowyarn.errors import ConfigurationError, InputError, InputLostError, JobFailedError
 
 pytestmark = pytest.mark.integration
 
@@ -77,13 +80,13 @@ class Reader:
         selection = Selection((("public", table),), more.pop("columns", None))
         database = PostgresDatabase(
             replace(address, patience_s=5), selection, Slot.of(f"s_{table}"), **more
-        )
+        ).for_source(uuid4().hex)
         self._read.append(database)
         return database
 
     def release(self) -> None:
         for database in self._read:
-            database.release()
+            database.slot.release(database.server, ON_REQUEST)
 
 
 @pytest.fixture
@@ -241,3 +244,106 @@ def test_rights_that_are_missing_are_named(reader: Reader) -> None:
         assert message in f"{raised.value} {raised.value.hint}"
         if remedy:
             query(remedy)
+
+
+# ------------------------------------------------------------------------------------ ownership
+
+
+def objects_of(reader: Reader, database: PostgresDatabase) -> tuple[int, int]:
+    """Return the numbers of slots and of publications with the names that a source uses."""
+    slot, query = database.slot, reader.server.query
+    return (
+        len(query(f"SELECT 1 FROM pg_replication_slots WHERE slot_name = '{slot.name}'")),
+        len(query(f"SELECT 1 FROM pg_publication WHERE pubname = '{slot.publication}'")),
+    )
+
+
+@pytest.mark.parametrize("mode", ["initial", "snapshot", "latest-offset"])
+def test_query_leaves_the_slot_of_a_stopped_job_alone(mode: str, reader: Reader) -> None:
+    table = reader.table("id int PRIMARY KEY")
+    stopped = reader.of(table)
+    start = stopped.prepare(Startup())
+    reader.server.query(f"INSERT INTO {table} VALUES (1)")
+    options = {
+        **{"connector": "postgres-cdc", "hostname": "127.0.0.1", "port": reader.server.port},
+        **{"username": "flow", "password": reader.server.password, "database-name": "flow"},
+        **{"schema-name": "public", "table-name": table, "slot.name": stopped.slot.name},
+        "scan.startup.mode": mode,
+    }
+    tables = execute(
+        "SET 'execution.runtime-mode' = 'streaming'",
+        f"CREATE TABLE t (id INT, PRIMARY KEY (id) NOT ENFORCED) {with_clause(options)}",
+    )
+    with pytest.raises(JobFailedError, match="this job did not create it"):
+        list(tables.execute_sql("SELECT * FROM t").collect())
+    assert both(logged(stopped, start, 1)[0]) == [(None, (1,))]
+
+
+def test_duplicate_job_does_not_disturb_the_running_one(reader: Reader) -> None:
+    table = reader.table("id int PRIMARY KEY")
+    running, duplicate = reader.of(table), reader.of(table)
+    start = running.prepare(Startup())
+    with closing(running.open_log(start.tables, start.position)) as log:
+        log.fetch()
+        with pytest.raises(ConfigurationError, match="already exists"):
+            duplicate.prepare(Startup())
+        duplicate.release(None)
+        reader.server.query(f"INSERT INTO {table} VALUES (1)")
+        await_condition(lambda: (block := log.fetch()) is not None and bool(block.changes))
+    assert objects_of(reader, running) == (1, 1)
+
+
+def test_slot_is_replaced_only_by_its_own_job_or_on_request(reader: Reader) -> None:
+    table = reader.table("id int PRIMARY KEY")
+    first, second = reader.of(table), reader.of(table)
+    first.prepare(Startup())
+    first_start = first.prepare(Startup())  # a restart before the first checkpoint
+    second = replace(second, slot=second.slot._replace(replaces_existing=True))
+    second_start = second.prepare(Startup())
+    first.release(first_start)
+    assert objects_of(reader, second) == (1, 1)
+    reader.of(table).release(second_start)  # a job that was restored from a savepoint of `second`
+    assert objects_of(reader, second) == (0, 0)
+
+
+def test_publication_of_an_administrator_is_not_dropped(reader: Reader) -> None:
+    table = reader.table("id int PRIMARY KEY")
+    database = reader.of(table)
+    reader.server.query(f"CREATE PUBLICATION {database.slot.publication} FOR TABLE {table}")
+    slots = reader.server.query("SELECT slot_name FROM pg_replication_slots")
+    database.prepare(Startup())
+    with pytest.raises(ConfigurationError, match="already exists"):
+        reader.of(table).prepare(Startup())
+    database.prepare(Startup())  # a restart before the first checkpoint
+    database.release(None)
+    assert objects_of(reader, database) == (0, 1)
+    assert reader.server.query("SELECT slot_name FROM pg_replication_slots") == slots
+
+
+def test_job_that_is_canceled_while_it_waits_creates_no_slot(reader: Reader) -> None:
+    table = reader.table("id int PRIMARY KEY")
+    database = reader.of(table)
+    with (
+        ThreadPoolExecutor() as threads,
+        replace(database.server, application_name="app").session() as open_transaction,
+    ):
+        open_transaction.execute(f"BEGIN; INSERT INTO {table} VALUES (1)".encode())
+        preparation = threads.submit(database.prepare, Startup())
+        await_condition(lambda: objects_of(reader, database) == (0, 1))
+        database.release(None)
+    assert isinstance(preparation.exception(), InputError)
+    assert objects_of(reader, database) == (0, 0)
+
+
+def test_child_tables_stay_writable(reader: Reader) -> None:
+    parent, query = reader.table("id int PRIMARY KEY, v int"), reader.server.query
+    child = f"{parent}_child"
+    query(f"CREATE TABLE {child} () INHERITS ({parent}); INSERT INTO {child} VALUES (1, 0)")
+    with pytest.raises(ConfigurationError, match="inherits from"):
+        reader.of(parent).prepare(Startup())
+    query(f"UPDATE {parent} SET v = 1")
+    query(f"ALTER TABLE {child} ADD PRIMARY KEY (id), REPLICA IDENTITY FULL")
+    database = replace(reader.of(parent), selection=Selection((("public", f"{parent}.*"),)))
+    tables = database.prepare(Startup()).tables
+    chunks = [rows for table in tables for rows in database.read_chunk(table, None, None)]
+    assert [row for rows in chunks for row in rows.rows] == [(1, 1)]

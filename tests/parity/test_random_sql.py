@@ -26,12 +26,13 @@ pytestmark = pytest.mark.integration
 )
 def test_random_queries(seed: int, wanted: Wanted) -> None:
     trial = Trial(seed, wanted)
-    wrong = [
-        f"{asked.query.sql.sql()}\n  {told}"
-        for asked, word, told in judged(trial, [*trial.asked()])
-        if word == "wrong"
-    ]
-    assert wrong == []
+    verdicts = list(judged(trial, [*trial.asked()]))
+    problems = {
+        verdict: [f"{asked.query.sql.sql()}\n  {why}" for asked, v, why in verdicts if v == verdict]
+        for verdict in ("wrong", "refused")
+    }
+    assert problems["wrong"] == []
+    assert len(problems["refused"]) < len(verdicts) / 2, problems["refused"][:1]
 
 
 @pytest.mark.parametrize(("relation", "entry"), [(GroupAggregate, "order"), (Rank, "keys")])

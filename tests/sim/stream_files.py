@@ -88,7 +88,7 @@ class ModelFiles:
         self._put(path, FOLDER)
 
     @unreliable
-    def make_folders(self, path: str) -> None:
+    def make_folders(self, path: str, mode: int | None = None) -> None:
         while path not in self.tree:
             self.tree[path] = FOLDER
             path = parent(path)

@@ -38,6 +38,7 @@ class SourceCoordinator(OperatorCoordinator):
         #: Subtasks that were told that there are no more splits.
         self._through: set[int] = set()
         self._closed = False
+        self.source_id = f"{context.job_id}-{context.operator_id[:8]}"
         self.parallelism = context.parallelism
         self.batch = context.batch
         self.clock: Clock = clock or SystemClock()

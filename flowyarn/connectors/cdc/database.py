@@ -187,10 +187,12 @@ class Start(NamedTuple):
         tables: those to be read, by their full names in order.
         position: where the log is followed from. Every transaction before it can be seen by any
             snapshot from now on.
+        owner: The proof of ownership that `Database.release` needs, also in a restored job.
     """
 
     tables: tuple[Table, ...]
     position: Any
+    owner: str = ""
 
 
 #: The number of changes in a `LogBlock`, about.
@@ -283,8 +285,16 @@ class Database(ABC):
             InputLostError: the server no longer has what followed the position, or is another one.
         """
 
-    def release(self) -> None:  # noqa: B027
-        """Have the server forget the job, with which nobody will go on. May take some seconds."""
+    def for_source(self, source_id: str) -> Database:
+        """Return the database as one source of one job uses it."""
+        return self
+
+    def release(self, start: Start | None) -> None:  # noqa: B027
+        """Remove what the job has created on the server. May take several seconds.
+
+        Args:
+            start: The result of `prepare`, or None if the caller does not have it.
+        """
 
     @abstractmethod
     def has_seen(self, mark: Mark, commit: Commit) -> bool:

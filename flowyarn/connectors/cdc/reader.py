@@ -159,7 +159,7 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         """End reading."""
         super().close()
         if self._releases:
-            self._database.release()
+            self._database.release(None)
 
 
 class Confirming:

@@ -41,7 +41,7 @@ from flowyarn.connectors.cdc.splits import (
     Report,
     chunk,
 )
-from flowyarn.errors import ConfigurationError
+from flowyarn.errors import ConfigurationError, ReadOnlyError
 
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
@@ -98,11 +98,19 @@ class CdcSource(Source):
     def create_enumerator(
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> CdcEnumerator:
-        return CdcEnumerator(context, self.database, self.startup, restored)
+        database = self.database.for_source(context.source_id)
+        return CdcEnumerator(context, database, self.startup, restored)
 
     def create_reader(self, context: SourceReaderContext) -> CdcReader:
-        return CdcReader(
-            context, self.database, self.startup, self.records, self.confirmation_delay
+        database = self.database.for_source(context.source_id)
+        return CdcReader(context, database, self.startup, self.records, self.confirmation_delay)
+
+    def read_again(self, ends: dict[str, Any]) -> Source:
+        """Reject rehearsals: even a snapshot needs a replication slot or a replica connection."""
+        raise ReadOnlyError(
+            "a CDC source cannot be used in read-only mode",
+            detail="it would register with the database as a replica",
+            hint="rehearse the job on a table with the jdbc connector",
         )
 
     def get_produced_type(self) -> TypeInformation | None:
@@ -352,4 +360,4 @@ class CdcEnumerator(SplitEnumerator[Any]):
         else:
             is_over = mode is not StartupMode.COMMITTED_OFFSET
         if is_over:
-            self._database.release()
+            self._database.release(self._state.start)

@@ -27,8 +27,6 @@ logger = logging.getLogger(__name__)
 
 #: What makes Delta forget which checkpoints a table has.
 RETENTION: Final = "delta.setTransactionRetentionDuration"
-#: After so many versions `deltalake` sums the log up, if the table does not say it.
-_USUAL_INTERVAL: Final = 100
 
 
 class DeltaCommitter(Committer):
@@ -82,7 +80,6 @@ class DeltaCommitter(Committer):
         return not_committed(files, set(self._table.file_uris()))
 
     def _add(self, files: Sequence[DataFile], commit: CommitProperties) -> None:
-        from deltalake import PostCommitHookProperties
         from deltalake.transaction import AddAction
 
         keys = self._table.metadata().partition_columns
@@ -108,18 +105,8 @@ class DeltaCommitter(Committer):
             self._table.schema(),
             keys,
             commit_properties=commit,
-            post_commithook_properties=PostCommitHookProperties(True, self._cleans_log()),
+            post_commithook_properties=log.commit_hooks(self._table),
         )
-
-    def _cleans_log(self) -> bool | None:
-        """Whether the next version removes old ones; None: as the table says.
-
-        That lists the whole log, so it is only done when the log is summed up, as Spark does it.
-        """
-        given = self._table.metadata().configuration.get(log.CHECKPOINT_INTERVAL, "")
-        interval = max(int(given), 1) if given.isdecimal() else _USUAL_INTERVAL
-        # `deltalake` sums up behind the last version of an interval, and counts them from 0.
-        return None if (self._table.version() + 2) % interval == 0 else False
 
     def _removals(self, partitions: Collection[tuple[Any, ...]], now_ms: int) -> list[RemoveAction]:
         """What takes away all files of partitions.

@@ -16,15 +16,18 @@ from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
 
 if TYPE_CHECKING:
     import pyarrow as pa
-    from deltalake import DeltaTable
+    from deltalake import DeltaTable, PostCommitHookProperties
 
 #: The name of the folder that makes its parent a Delta table.
 LOG_FOLDER: Final = "_delta_log"
 #: The property that says after how many versions the log is summed up.
 CHECKPOINT_INTERVAL: Final = "delta.checkpointInterval"
+#: The default of that property in `deltalake`.
+_DEFAULT_INTERVAL: Final = 100
+_CLEAN_UP: Final = "delta.enableExpiredLogCleanup"
 #: Properties of a new table, unless it says otherwise. A commit reads all versions since the last
 #: summary; Spark makes one after 10, and `deltalake` only after 100.
-_NEW: Final = {CHECKPOINT_INTERVAL: "10"}
+_NEW: Final = {CHECKPOINT_INTERVAL: "10", _CLEAN_UP: "true"}
 
 
 def check_installed() -> None:
@@ -135,6 +138,23 @@ def open_or_create(
                 configuration={**_NEW, **properties},
             )
     return open_table(path)
+
+
+def commit_hooks(table: DeltaTable) -> PostCommitHookProperties:
+    """Return the maintenance for the next commit.
+
+    Expired versions are removed only from tables that ask for it, as those do that flowyarn
+    creates. The removal lists the whole log, so it runs only with a log checkpoint, as in Spark.
+    """
+    from deltalake import PostCommitHookProperties
+
+    properties = table.metadata().configuration
+    has_policy = _CLEAN_UP in properties or "delta.logRetentionDuration" in properties
+    text = properties.get(CHECKPOINT_INTERVAL, "")
+    interval = max(int(text), 1) if text.isdecimal() else _DEFAULT_INTERVAL
+    # `deltalake` writes a checkpoint after the last version of an interval, and counts from 0.
+    is_due = (table.version() + 2) % interval == 0
+    return PostCommitHookProperties(True, None if has_policy and is_due else False)
 
 
 def arrow_schema(table: DeltaTable) -> pa.Schema:

@@ -177,7 +177,10 @@ class DeltaSink(Sink):
                 new = missing_columns(self.row_type, log.arrow_schema(table).names)
                 try:
                     if new:
-                        table.alter.add_columns(Schema.from_arrow(new).fields)
+                        table.alter.add_columns(
+                            Schema.from_arrow(new).fields,
+                            post_commithook_properties=log.commit_hooks(table),
+                        )
                     return
                 except CommitFailedError:
                     if not tries_left:

@@ -36,6 +36,8 @@ class DeltaSource(LakeSource):
         InputError: there is no table, or it has no such column or version.
     """
 
+    side_effect_free = True
+
     def __init__(
         self,
         path: str,

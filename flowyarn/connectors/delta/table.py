@@ -34,6 +34,7 @@ class DeltaTable(LakeTable):
     """New rows, in a version for each checkpoint. Options are those of Delta's own connector."""
 
     name = "delta"
+    side_effect_free = True
     options = ("table-path", "mode", *_ONCE, *_ON, *TIME_OPTIONS, FILTER, _MERGE, _UPSERT, "delta.")
     required = ("table-path",)
 

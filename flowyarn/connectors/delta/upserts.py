@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from flowyarn.connectors.delta.log import commit_hooks
 from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.lake.files import DataFile
 
@@ -45,7 +46,15 @@ def merge(table: DeltaTable, files: Sequence[DataFile], commit: CommitProperties
     )
     same = " AND ".join([f"old.{_quoted(name)} = new.{_quoted(name)}" for name in names])
     values = {_quoted(name): f"new.{_quoted(name)}" for name in rows.schema.names}
-    merger = table.merge(changes, same, "new", "old", streamed_exec=False, commit_properties=commit)
+    merger = table.merge(
+        changes,
+        same,
+        "new",
+        "old",
+        streamed_exec=False,
+        commit_properties=commit,
+        post_commithook_properties=commit_hooks(table),
+    )
     merger.when_matched_delete(f"new.{_GONE}").when_matched_update(values)
     merger.when_not_matched_insert(values, f"NOT new.{_GONE}").execute()
     if (table.transaction_version(files[0].sink_id) or 0) < files[0].checkpoint_id:
@@ -53,7 +62,12 @@ def merge(table: DeltaTable, files: Sequence[DataFile], commit: CommitProperties
         # the same, since its files are removed next.
         parts = table.metadata().partition_columns
         table.create_write_transaction(
-            [], "append", table.schema(), parts, commit_properties=commit
+            [],
+            "append",
+            table.schema(),
+            parts,
+            commit_properties=commit,
+            post_commithook_properties=commit_hooks(table),
         )
 
 

@@ -43,6 +43,7 @@ class ElasticsearchTable(Connector):
     """With a primary key documents have ids, and are replaced and deleted; else all are new."""
 
     name = "elasticsearch-7"
+    side_effect_free = True
     _builder: Callable[[], ElasticsearchSinkBuilderBase] = Elasticsearch7SinkBuilder
     options: Collection[str] = (
         "hosts",

@@ -26,6 +26,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, BinaryIO, Final, cast
 
+import msgspec
+
 from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.files.compactors import FileCompactor, FileCompactStrategy
 from flowyarn.connectors.files.part_file import (
@@ -233,11 +235,38 @@ def _write_record(joined: str, target: str, paths: Sequence[str]) -> None:
     fs.rename(f"{joined}.record", joined + RECORD_ENDING)
 
 
+def _read_record(record: str) -> tuple[str, list[str]]:
+    """Return the target and the inputs of a compaction.
+
+    Other writers of the directory can forge a record, so it may only name in-progress files next
+    to it, and a target in a bucket below it.
+    """
+    with fs.open_input(record) as file, fs.reading(record):
+        content = file.read()
+    try:
+        target, paths = msgspec.json.decode(content, type=tuple[str, list[str]])
+    except msgspec.DecodeError as error:
+        raise OutputError(f"{record} is not a compaction record", detail=str(error)) from error
+    folder = record.rpartition("/")[0]
+    for path in (target, *paths):
+        parent, _, name = path.rpartition("/")
+        if path is target:
+            is_inside = path.startswith(f"{folder}/") and "/../" not in path[len(folder) :]
+            is_expected = is_inside and name.startswith(PREFIX)
+        else:
+            is_expected = parent == folder and ".inprogress." in name
+        if not is_expected:
+            raise OutputError(
+                f"compaction record {record} names a file that the sink did not write: {path}",
+                hint="delete the record",
+            )
+    return target, paths
+
+
 def _show(joined: str) -> None:
     """Take the steps that follow a record, again if need be."""
     record = joined + RECORD_ENDING
-    with fs.open_input(record) as file, fs.reading(record):
-        target, paths = json.loads(file.read())
+    target, paths = _read_record(record)
     if not (fs.exists(joined) or fs.exists(target)) and any(map(fs.exists, paths)):
         fs.remove(record)  # without the record the small files can be compacted again
         raise OutputError(

@@ -72,6 +72,21 @@ def resolved(path: str) -> str:
     return os.path.realpath(local_path(path)) if is_local(path) else path
 
 
+def is_inside(path: str, folder: str) -> bool:
+    """Return whether deleting `path` would delete an entry below `folder`.
+
+    `..` and local symbolic links in the parent directories are resolved first.
+    """
+    if is_local(path) != is_local(folder):
+        return False
+    if is_local(path):
+        parent, name = os.path.split(local_path(path))
+        path, folder = os.path.join(os.path.realpath(parent), name), resolved(folder)
+    elif "::" in path or any(character in path.removeprefix(folder) for character in "*?["):
+        return False  # fsspec would chain file systems, or expand a pattern
+    return path.startswith(folder.rstrip("/") + "/") and ".." not in path.split("/")
+
+
 def from_folder(folder: str, path: str) -> str:
     """A relative path as seen from another folder, if only that has it; else as it is."""
     if not is_local(path) or (exists(path) and os.getcwd() != folder):
@@ -220,6 +235,30 @@ def create(path: str) -> BinaryIO:
         filesystem, inner = _filesystem(path)
         filesystem.makedirs(inner.rpartition("/")[0], exist_ok=True)
         return cast(BinaryIO, filesystem.open(inner, "wb"))
+
+
+def create_with_mode(path: str, data: bytes, mode: int) -> None:
+    """Write a new file that has these permissions before it has any content.
+
+    Object stores have no permissions for files; the bucket's policy applies there.
+
+    Raises:
+        OutputError: If the file exists or cannot be written.
+    """
+    with writing(path):
+        if is_local(path):
+            descriptor = os.open(local_path(path), os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+            os.fchmod(descriptor, mode)
+            file: BinaryIO = open(descriptor, "wb", buffering=0)  # noqa: SIM115 (closed below)
+        elif exists(path):
+            raise FileExistsError("the file exists")
+        else:
+            file = create(path)
+        with file:
+            if _is_hdfs(path):
+                hdfs.set_permission(hdfs.filesystem(path), path, mode)
+            write_all(file, data)
+            sync(file)
 
 
 def create_anew(path: str) -> BinaryIO:

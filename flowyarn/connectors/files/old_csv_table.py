@@ -26,6 +26,7 @@ class OldCsvTable(Connector):
     """See the module's text."""
 
     name = "old-csv"
+    side_effect_free = True
     options = (
         "path",
         "field-delimiter",

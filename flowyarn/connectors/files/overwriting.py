@@ -118,5 +118,7 @@ class _Committer(Committer):
         if not fs.exists(folder):
             return
         for file in fs.list_files(folder):
-            if self._number not in file.path.rpartition("/")[2]:
+            # A symbolic link to a directory may lead to the files of another table.
+            is_linked = fs.is_local(folder) and not fs.is_inside(file.path, folder)
+            if self._number not in file.path.rpartition("/")[2] and not is_linked:
                 yield file.path

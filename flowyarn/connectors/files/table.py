@@ -48,6 +48,7 @@ class FileSystem(Connector):
     """See the module's text."""
 
     name = "filesystem"
+    side_effect_free = True
     options = (
         "path",
         "format",

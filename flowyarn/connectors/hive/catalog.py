@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.hive import flink_tables
 from flowyarn.connectors.hive.definitions import changed, new_table
 from flowyarn.connectors.hive.place import HADOOP_FOLDER, without_hadoop_folder
 from flowyarn.connectors.hive.table import KEPT
 from flowyarn.connectors.hive.types import data_type
-from flowyarn.errors import SqlError
+from flowyarn.errors import FlowyarnError, SqlError
 from flowyarn.hadoop.metastore import ExistsError, Metastore, MetastoreSettings
 from flowyarn.hadoop.metastore_types import Column as HiveColumn
 from flowyarn.hadoop.metastore_types import Database, Table
@@ -41,6 +42,7 @@ class HiveTables(ChangeableTables):
     """
 
     connector = "hive"
+    side_effect_free = True
 
     def __init__(self, options: Mapping[str, str]) -> None:
         unknown = [key for key in options if key not in _OPTIONS]
@@ -109,6 +111,8 @@ class HiveTables(ChangeableTables):
 
     def create(self, database: str, name: str, table: TableDescriptor) -> None:
         new = new_table(database, name, table, self.metastore.settings)
+        if table.connector == self.connector and new.type == "MANAGED_TABLE":
+            self._check_directory_is_free(database, name)
         try:
             self.metastore.create_table(new)
         except ExistsError as error:
@@ -128,7 +132,10 @@ class HiveTables(ChangeableTables):
         self.metastore.alter_table(database, name, known)
 
     def drop(self, database: str, name: str) -> None:
-        self.metastore.drop_table(database, name)
+        # The Metastore takes a Flink table for a managed one, but its directory is not its own.
+        table = self.metastore.table(database, name)
+        has_files = table is not None and not flink_tables.is_flinks(table.parameters or {})
+        self.metastore.drop_table(database, name, with_files=has_files)
 
     def create_database(self, name: str, options: Mapping[str, str]) -> None:
         given = dict(options)
@@ -136,15 +143,31 @@ class HiveTables(ChangeableTables):
         self.metastore.create_database(Database(name, "", location, given))
 
     def drop_database(self, name: str, cascade: bool) -> None:
-        there = [] if cascade else self.metastore.tables(name)
-        if there:
+        there = self.metastore.tables(name)
+        if there and not cascade:
             raise SqlError(
                 f"the database {name!r} has tables: {', '.join(there[:3])}",
                 hint="DROP DATABASE ... CASCADE drops them, too",
             )
+        for table in there:
+            self.drop(name, table)
         self.metastore.drop_database(name, cascade)
 
     # ----------------------------------------------------------------------------------- details
+
+    def _check_directory_is_free(self, database: str, name: str) -> None:
+        """Reject a managed table that would adopt existing files, which DROP TABLE would delete."""
+        directory = fs.join(self.metastore.database(database).location or "", name.lower())
+        try:
+            has_files = fs.exists(directory) and bool(fs.list_files(directory))
+        except FlowyarnError:
+            return  # only the Metastore needs access to the warehouse
+        if has_files and self.metastore.table(database, name) is None:
+            raise SqlError(
+                f"cannot create table {database}.{name}: its directory {directory} contains files",
+                detail="they may belong to a table that was renamed or dropped",
+                hint="use another name, or set 'path' to create an external table",
+            )
 
     def _named(self, table: Table) -> dict[str, str]:
         return {

@@ -5,6 +5,7 @@ Each option stands behind `flink.`; the columns are `schema.0.name`, `schema.0.d
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from itertools import count, takewhile
 from typing import Final
@@ -17,6 +18,11 @@ from flowyarn.table.sql.statements import parse_expression, parse_type
 from flowyarn.table.table_descriptor import TableDescriptor
 
 PREFIX: Final = "flink."
+#: The options with which librdkafka runs a command or loads a library.
+_CODE_OPTION: Final = re.compile(
+    r"properties\.(.*\.)?(kinit\.cmd|plugin\.library\.paths|ssl\.engine\.location|ssl\.providers)"
+)
+
 #: Properties of Flink 1.10: its columns, and whether the table is one of Flink's.
 _OLD_SCHEMA, _OLD_MARK = "generic.table.schema", "is_generic"
 
@@ -68,6 +74,15 @@ def read(name: str, parameters: Mapping[str, str]) -> TableDescriptor:
         for key, value in given.items()
         if not key.startswith((f"{begin}.", f"{_KEYS}.")) and key != "comment"
     }
+    for key, value in options.items():
+        # Only `jdbc:` URLs have a fixed set of parameters. Others can name drivers and plug-ins.
+        is_driver_url = connector == "jdbc" and key == "url" and not value.startswith("jdbc:")
+        if is_driver_url or _CODE_OPTION.fullmatch(key):
+            raise SqlError(
+                f"option {key!r} of table {name!r} could run code",
+                detail="other users may be able to change tables in the Metastore",
+                hint="define the table with CREATE TEMPORARY TABLE",
+            )
     table_schema = Schema(tuple(columns), watermark, primary_key)
     return TableDescriptor(connector, table_schema, options, tuple(keys), given.get("comment"))
 

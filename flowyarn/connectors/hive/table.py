@@ -43,6 +43,7 @@ class HiveTable(Connector):
     """See the module's text."""
 
     name = "hive"
+    side_effect_free = True
     options = (*PLACE, FILTER, *KEPT)
     required = ("catalog-database", "catalog-table")
 

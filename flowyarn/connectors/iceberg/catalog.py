@@ -40,6 +40,8 @@ OPTIONS: Final = (
     *("credential", "token", "scope", "oauth2-server-uri", "prefix"),
     *("jdbc.", "s3.", "header.", "rest.", "client."),
 )
+#: The table property that turns flowyarn's snapshot expiry on or off. Other engines ignore it.
+EXPIRE_SNAPSHOTS: Final = "flowyarn.expire-snapshots"
 #: pyiceberg's modules import each other in a circle: two threads that begin at once get an error.
 _IMPORTS: Final = threading.Lock()
 
@@ -187,8 +189,6 @@ class CatalogLoader:
         self.check()
         assert not self.is_folder, "see load_table"
         import_pyiceberg()
-        from pyiceberg.catalog import load_catalog
-
         settings = self.travelling().metastore
         if settings is not None:
             from flowyarn.connectors.iceberg.metastore import metastore_catalog
@@ -197,7 +197,9 @@ class CatalogLoader:
         properties = self._properties()
         with translated(f"opening the Iceberg catalog {self.name!r}", InputError):
             if self._type == "rest":
-                return load_catalog(self.name, type="rest", **properties)
+                from flowyarn.connectors.iceberg.rest import RestTables
+
+                return RestTables(self.name, **properties)
             from flowyarn.connectors.iceberg.database import DatabaseTables
 
             try:
@@ -239,11 +241,19 @@ class CatalogLoader:
                     ) from error
         self.check()
         import_pyiceberg()
+        from pyiceberg.catalog.noop import NoopCatalog
+        from pyiceberg.serializers import FromInputFile
         from pyiceberg.table import StaticTable
+
+        from flowyarn.connectors.iceberg.files import FileSystems
 
         folder = fs.join(fs.absolute(self.options["warehouse"]), database, name)
         with translated(f"opening the Iceberg table at {folder}", InputError):
-            return StaticTable.from_metadata(folder, self._properties())
+            # `StaticTable.from_metadata` would let the table choose the class that reads files.
+            location = StaticTable._metadata_location_from_version_hint(folder, self._properties())
+            files = FileSystems()
+            metadata = FromInputFile.table_metadata(files.new_input(location))
+            return StaticTable((database, name), metadata, location, files, NoopCatalog(self.name))
 
 
 def _database(options: Mapping[str, str]) -> str:

@@ -5,17 +5,36 @@ Imported where such a catalog is opened: it needs pyiceberg and SQLAlchemy.
 
 from __future__ import annotations
 
-from pyiceberg.catalog.sql import IcebergTables, SqlCatalog
+import os
+
+from pyiceberg.catalog.sql import IcebergNamespaceProperties, IcebergTables, SqlCatalog
 from pyiceberg.table import Table
+from sqlalchemy import NullPool, create_engine, inspect, make_url
 
 from flowyarn.connectors.iceberg.metadata import MetadataFiles
+from flowyarn.system.read_only import is_read_only
 
 
 class DatabaseTables(MetadataFiles, SqlCatalog):
     """pyiceberg's catalog, which reads and changes metadata as `MetadataFiles` does."""
+
+    def __init__(self, name: str, **properties: str) -> None:
+        # Opening a new catalog would create its database file and its tables.
+        if is_read_only() and not _is_initialized(properties["uri"]):
+            properties["uri"] = "sqlite://"
+        super().__init__(name, **properties)
 
     def _convert_orm_to_iceberg(self, orm_table: IcebergTables) -> Table:
         if not orm_table.metadata_location:
             return super()._convert_orm_to_iceberg(orm_table)  # raises NoSuchTableError
         names = (*self.identifier_to_tuple(orm_table.table_namespace), orm_table.table_name)
         return self.table_at(names, orm_table.metadata_location)
+
+
+def _is_initialized(uri: str) -> bool:
+    url = make_url(uri)
+    if url.get_backend_name() == "sqlite" and not os.path.exists(url.database or ""):
+        return False
+    database = inspect(create_engine(url, poolclass=NullPool))
+    tables = (IcebergTables, IcebergNamespaceProperties)
+    return all(database.has_table(table.__tablename__) for table in tables)

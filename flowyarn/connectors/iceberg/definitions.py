@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.connectors.iceberg.catalog import TableLoader, translated
+from flowyarn.connectors.iceberg.catalog import EXPIRE_SNAPSHOTS, TableLoader, translated
 from flowyarn.connectors.lake.types import arrow_schema, row_fields
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import RowField
@@ -19,21 +19,28 @@ if TYPE_CHECKING:
 
 #: Properties of a new table, unless it says otherwise. Each commit writes a file that lists all
 #: snapshots: gigabytes a day, if none of them were removed. The last hundred stay.
-_NEW: Final = {"write.metadata.delete-after-commit.enabled": "true"}
+_NEW: Final = {"write.metadata.delete-after-commit.enabled": "true", EXPIRE_SNAPSHOTS: "true"}
+
+
+def is_missing(loader: TableLoader) -> bool:
+    """Return whether a table does not exist in a catalog that could create it."""
+    if loader.catalog.is_folder:
+        return False
+    catalog = loader.catalog.load()
+    with translated(f"looking for {loader}", SqlError):
+        return not catalog.table_exists((loader.database, loader.table))
 
 
 def create_missing(loader: TableLoader, table: TableDescriptor) -> None:
-    """Make a table and its database, if there is none: as Flink does when it is first used.
+    """Create a table and its database at the first use, as Flink does.
 
     Raises:
-        SqlError: it cannot be made.
+        SqlError: If the table cannot be created.
     """
-    if loader.catalog.is_folder:
+    if not is_missing(loader):
         return
     catalog = loader.catalog.load()
     with translated(f"looking for {loader}", SqlError):
-        if catalog.table_exists((loader.database, loader.table)):
-            return
         if not catalog.namespace_exists(loader.database):
             catalog.create_namespace_if_not_exists(loader.database)
     create(catalog, loader.database, loader.table, table)
@@ -78,17 +85,24 @@ def create(catalog: Catalog, database: str, name: str, table: TableDescriptor) -
 
 def properties_of(table: TableDescriptor) -> dict[str, str]:
     """What the table itself keeps of its options."""
+    from flowyarn.connectors.iceberg.untrusted_metadata import check_writable
+
+    properties = _without_connector_options(table.options)
+    check_writable(properties)
+    if table.comment is not None:
+        properties["comment"] = table.comment
+    return properties
+
+
+def _without_connector_options(options: Mapping[str, str]) -> dict[str, str]:
     from flowyarn.connectors.iceberg.table import NO_PROPERTIES
 
-    begins = tuple([one for one in NO_PROPERTIES if one.endswith(".")])
-    given = {
-        key: one
-        for key, one in table.options.items()
-        if key not in NO_PROPERTIES and not key.startswith(begins)
+    prefixes = tuple([key for key in NO_PROPERTIES if key.endswith(".")])
+    return {
+        key: value
+        for key, value in options.items()
+        if key not in NO_PROPERTIES and not key.startswith(prefixes)
     }
-    if table.comment is not None:
-        given["comment"] = table.comment
-    return given
 
 
 def described(table: Table, place: Mapping[str, str]) -> TableDescriptor:
@@ -113,7 +127,8 @@ def described(table: Table, place: Mapping[str, str]) -> TableDescriptor:
         for one in table.spec().fields
         if isinstance(one.transform, IdentityTransform)
     ]
-    properties = dict(table.properties)
+    # A property such as `oauth2-server-uri` or `overwrite-enabled` must not act as an option.
+    properties = _without_connector_options(table.properties)
     comment = properties.pop("comment", None)
     own = {key: one for key, one in properties.items() if not key.startswith(PROGRESS)}
     names = {one.field_id: one.name for one in schema.fields}

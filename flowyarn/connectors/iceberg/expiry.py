@@ -1,5 +1,7 @@
 """Expires the old snapshots of an Iceberg table, and removes the files that only they referred to.
 
+Expiry is on only for tables that ask for it; see `Retention.of`.
+
 The table's properties say for how long snapshots stay, as they do for Spark's `expire_snapshots`;
 a branch or tag may have limits of its own. How far a sink has come is a property of the table (see
 `append.py`), so no snapshot has to stay for that.
@@ -31,6 +33,7 @@ from pyiceberg.table.update import (
 )
 
 from flowyarn.connectors.iceberg.append import SINK_ID
+from flowyarn.connectors.iceberg.catalog import EXPIRE_SNAPSHOTS
 from flowyarn.connectors.iceberg.scan import ancestors
 from flowyarn.errors import ConfigurationError
 
@@ -44,7 +47,7 @@ class Retention:
     """For how long a table keeps its history.
 
     Attributes:
-        is_enabled: false where the table's files belong to others, too: then nothing expires.
+        is_enabled: Whether flowyarn may expire snapshots of the table.
         max_snapshot_age_ms: how far back a branch can be read.
         min_snapshots: how many snapshots a branch keeps, however old they are.
         max_ref_age_ms: how old the snapshot of a tag, or of a branch but `main`, may become before
@@ -59,6 +62,10 @@ class Retention:
     @staticmethod
     def of(properties: Mapping[str, str], table_name: str) -> Retention:
         """What a table's properties say, with Iceberg's defaults.
+
+        Expiry is on if `flowyarn.expire-snapshots` is true, as it is in tables that flowyarn
+        creates. Without that property, it is on if the table sets a `history.expire.*` property.
+        `gc.enabled = false` always turns it off.
 
         Raises:
             ConfigurationError: a value makes no sense.
@@ -77,11 +84,15 @@ class Retention:
                 raise wrong(key, "a whole number")
             return int(text)
 
-        enabled = properties.get("gc.enabled", "true").lower()
-        if enabled not in ("true", "false"):
-            raise wrong("gc.enabled", "true or false")
+        def flag(key: str, default: bool) -> bool:
+            text = properties.get(key, str(default)).lower()
+            if text not in ("true", "false"):
+                raise wrong(key, "true or false")
+            return text == "true"
+
+        has_policy = any(key.startswith("history.expire.") for key in properties)
         return Retention(
-            enabled == "true",
+            all([flag("gc.enabled", True), flag(EXPIRE_SNAPSHOTS, has_policy)]),
             number("max-snapshot-age-ms", 5 * _DAY_MS),
             number("min-snapshots-to-keep", 1),
             number("max-ref-age-ms", sys.maxsize),

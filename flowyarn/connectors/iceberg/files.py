@@ -52,5 +52,4 @@ class FileSystems(FileIO):
         return _File(location)
 
     def delete(self, location: str | InputFile | OutputFile) -> None:
-        """Remove a file."""
-        fs.remove(location if isinstance(location, str) else location.location)
+        """Delete nothing: only a table may delete files; see `untrusted_metadata.py`."""

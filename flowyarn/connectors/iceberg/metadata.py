@@ -15,7 +15,6 @@ from pyiceberg.catalog import MetastoreCatalog
 from pyiceberg.io import FileIO
 from pyiceberg.serializers import FromInputFile
 from pyiceberg.table import StagedTable, Table
-from pyiceberg.table.locations import load_location_provider
 from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.update import (
     RemoveSnapshotsUpdate,
@@ -25,10 +24,15 @@ from pyiceberg.table.update import (
     _update_table_metadata_log,
 )
 
+from flowyarn.connectors.iceberg.untrusted_metadata import (
+    GuardedCatalog,
+    GuardedTable,
+    location_provider,
+)
 from flowyarn.system.clock import SystemClock
 
 
-class MetadataFiles(MetastoreCatalog):
+class MetadataFiles(GuardedCatalog, MetastoreCatalog):
     """A catalog that remembers the last file of metadata that it has read or written.
 
     Such a file never changes, and the catalog is still asked each time which one is the table's.
@@ -42,8 +46,7 @@ class MetadataFiles(MetastoreCatalog):
         if last is None or last[0] != location:
             file = self._load_file_io(location=location).new_input(location)
             last = self._last = location, FromInputFile.table_metadata(file)
-        files = self._load_file_io(last[1].properties, location)
-        return Table(names, last[1], location, files, self)
+        return GuardedTable(names, last[1], location, self)
 
     def _write_metadata(self, metadata: TableMetadata, io: FileIO, metadata_path: str) -> None:  # type: ignore[override]
         super()._write_metadata(metadata, io, metadata_path)
@@ -58,8 +61,7 @@ class MetadataFiles(MetastoreCatalog):
             requirement.validate(current_table.metadata)
         metadata = _updated(current_table, updates)
         version = self._parse_metadata_version(current_table.metadata_location) + 1
-        places = load_location_provider(metadata.location, metadata.properties)
-        location = places.new_table_metadata_file_location(version)
+        location = location_provider(metadata).new_table_metadata_file_location(version)
         files = self._load_file_io(metadata.properties, location)
         return StagedTable(table_identifier, metadata, location, files, self)
 

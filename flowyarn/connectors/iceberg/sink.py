@@ -218,7 +218,9 @@ def _check_writable(table: Table, loader: TableLoader, given: Mapping[str, str])
         ConfigurationError: it says nonsense about the expiry of snapshots.
     """
     from flowyarn.connectors.iceberg.expiry import Retention
+    from flowyarn.connectors.iceberg.untrusted_metadata import check_writable
 
+    check_writable(given)
     Retention.of(table.properties, str(loader))
     reason = None
     if loader.catalog.is_folder:

@@ -43,6 +43,8 @@ class IcebergSource(LakeSource):
         InputError: there is no table.
     """
 
+    side_effect_free = True
+
     def __init__(
         self,
         loader: TableLoader,

@@ -8,8 +8,13 @@ from dataclasses import replace
 from typing import Any, Final, cast
 
 from flowyarn.connectors.iceberg import sink_builder
-from flowyarn.connectors.iceberg.catalog import OPTIONS, CatalogLoader, TableLoader
-from flowyarn.connectors.iceberg.definitions import create_missing
+from flowyarn.connectors.iceberg.catalog import (
+    EXPIRE_SNAPSHOTS,
+    OPTIONS,
+    CatalogLoader,
+    TableLoader,
+)
+from flowyarn.connectors.iceberg.definitions import create_missing, is_missing
 from flowyarn.connectors.iceberg.history import Reading, StreamingStartingStrategy
 from flowyarn.connectors.iceberg.sink import IcebergSink
 from flowyarn.connectors.iceberg.source import MONITOR_INTERVAL_MS, IcebergSource
@@ -40,7 +45,8 @@ class IcebergTable(LakeTable):
     """New rows, in a snapshot for each checkpoint."""
 
     name = "iceberg"
-    options = (*NO_PROPERTIES, *_PROPERTIES)
+    side_effect_free = True
+    options = (*NO_PROPERTIES, *_PROPERTIES, EXPIRE_SNAPSHOTS)
     required = ("catalog-name",)
 
     def check(self, table: TableDescriptor) -> None:
@@ -65,6 +71,9 @@ class IcebergTable(LakeTable):
             with suppress(InputError):  # there is no such table yet
                 own = _loader(table, "").load().properties
             super().check_keys(table, [key for key in keys if key not in own])
+
+    def is_missing(self, table: TableDescriptor, name: str) -> bool:
+        return is_missing(_loader(table, name))
 
     def accepts(self, table: TableDescriptor) -> Accepts:
         return Accepts.UPSERTS if _upserts(table) else Accepts.INSERTS

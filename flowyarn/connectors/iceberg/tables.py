@@ -31,6 +31,7 @@ class IcebergTables(ChangeableTables):
     """
 
     connector = "iceberg"
+    side_effect_free = True
 
     def __init__(self, options: Mapping[str, str]) -> None:
         begins = tuple([one for one in OPTIONS if one.endswith(".")])

@@ -65,6 +65,8 @@ class JdbcTables:
         SqlError: an option is missing, unknown or wrong.
     """
 
+    side_effect_free = True
+
     def __init__(self, options: Mapping[str, str]) -> None:
         for key in _NEEDED:
             if key not in options:

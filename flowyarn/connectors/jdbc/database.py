@@ -18,6 +18,7 @@ from flowyarn.connectors.jdbc.options import JdbcConnectionOptions
 from flowyarn.connectors.jdbc.urls import DRIVERS, parse_url
 from flowyarn.connectors.postgres_refusals import refusal_may_pass
 from flowyarn.errors import ConfigurationError, FlowyarnError
+from flowyarn.system.read_only import is_read_only
 from flowyarn.system.text import printable, shortened
 
 if TYPE_CHECKING:
@@ -38,8 +39,16 @@ _MYSQL_PASSING: Final = (1040, 1053, 1203, 1226, 2002, 2003, 2005, 2006, 2013)
 #: The bit in MySQL's protocol by which a server says that it supports TLS.
 _MYSQL_CLIENT_SSL: Final = 0x800
 
+#: The statement that makes a session reject writes, by kind of database.
+_READ_ONLY_SESSION: Final = {
+    "mariadb": "SET SESSION TRANSACTION READ ONLY",
+    "mysql": "SET SESSION TRANSACTION READ ONLY",
+    "postgresql": "SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY",
+    "sqlite": "PRAGMA query_only = ON",
+}
+
 #: Classes of SQLSTATE that a retry cannot mend: the statement, the data or the rights are wrong.
-_LASTING_STATES: Final = ("0A", "21", "22", "23", "28", "42")
+_LASTING_STATES: Final = ("0A", "21", "22", "23", "25", "28", "42")
 
 
 class Database:
@@ -138,6 +147,9 @@ class Database:
                 connection = dialect.connect(*arguments, **keywords)
                 if self.driver.__name__ == "pymysql" and not _says_tls(keywords):
                     self._learned = _mysql_tls(connection)
+                if is_read_only() and self.enforces_read_only:
+                    connection.cursor().execute(_READ_ONLY_SESSION[self.kind])
+                    connection.commit()
                 return connection
             except self.driver.Error as error:
                 if not self._may_be_back(error):
@@ -152,6 +164,11 @@ class Database:
                     ) from error
                 outage.warn("waiting for the %s reason=%s", self.address, reason_of(error))
             sleep(pause_s)
+
+    @property
+    def enforces_read_only(self) -> bool:
+        """Whether connections reject writes in read-only mode."""
+        return self.kind in _READ_ONLY_SESSION
 
     @property
     def driver(self) -> Any:

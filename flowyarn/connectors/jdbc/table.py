@@ -50,6 +50,7 @@ class JdbcTable(Connector):
     """Rows that are there when the job reads them; with a primary key, rows that are replaced."""
 
     name = "jdbc"
+    side_effect_free = True
     options = (
         "url",
         "table-name",

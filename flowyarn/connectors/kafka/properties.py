@@ -98,6 +98,12 @@ def client_properties(properties: Mapping[str, Any], *, drop: Iterable[str] = ()
     settings.update(_stores(given))
     if "sasl.jaas.config" in given:
         settings.update(_login(given["sasl.jaas.config"]))
+    for name in (KEYTAB, "sasl.kerberos.principal", "sasl.kerberos.service.name"):
+        # librdkafka pastes these values into a shell command.
+        if re.search(r"""[;&|<>`(){}\\"'\n]|\$[^@]""", settings.get(name, "")):
+            raise ConfigurationError(
+                f"the Kafka property {name} contains a shell metacharacter: {settings[name]!r}"
+            )
     if uses_kerberos(settings) and KEYTAB not in settings:
         # The command by which librdkafka would get a Kerberos ticket does nothing: the task's user
         # has one.

@@ -149,7 +149,10 @@ class KafkaSource(Source):
 
     def read_again(self, ends: dict[str, Any]) -> KafkaSource:
         """See Source: each partition to where it ends now."""
-        cluster = Cluster(self._client_properties("again"), self._patience_s)
+        again = copy(self)
+        # Brokers may create a missing topic when a client asks for its metadata.
+        again._properties = {**self._properties, "allow.auto.create.topics": "false"}
+        cluster = Cluster(again._client_properties("again"), self._patience_s)
         partitions = cluster.partitions(self._subscription)
         new = [one for one in partitions if str(one) not in ends]
         if new:
@@ -158,7 +161,6 @@ class KafkaSource(Source):
         if self._stopping is not None:
             own = self._stopping.resolve(partitions, cluster)
             stops = {one: min(stop, own.get(one, stop)) for one, stop in stops.items()}
-        again = copy(self)
         again._stopping = KafkaOffsetsInitializer.offsets(stops)
         again._stops = {str(one): stop for one, stop in stops.items()}
         again._interval_ms = again._commit_interval_ms = None

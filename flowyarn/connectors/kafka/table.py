@@ -74,6 +74,7 @@ class KafkaTable(Connector):
     """Messages as rows; all are new ones, unless the format tells changes."""
 
     name = "kafka"
+    side_effect_free = True
     options: Collection[str] = (
         *_OF_BOTH,
         "topic-pattern",

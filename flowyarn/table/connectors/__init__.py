@@ -16,6 +16,7 @@ from flowyarn.datastream.transformations import parallelism_behind
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataType
 from flowyarn.system.plugins import Plugins
+from flowyarn.system.read_only import is_read_only, require_declaration
 from flowyarn.system.text import nearest
 from flowyarn.table.connectors.base import SINK_PARALLELISM, Accepts, Connector
 from flowyarn.table.operators.lookup import TableLookup
@@ -47,11 +48,27 @@ _CONNECTORS: Final = Plugins(
 _ELSEWHERE: Final = {"clickhouse": "flowyarn-clickhouse", "mongodb": "flowyarn-mongodb"}
 
 
+def _connector_of(table: TableDescriptor, name: str | None = None) -> Connector:
+    """Return a table's connector. Pass `name` to plan a read or a write."""
+    require_declaration(_factory(table.connector), "connector", table.connector)
+    connector = _connector(table.connector)
+    if table.pending or (name is not None and is_read_only() and connector.is_missing(table, name)):
+        from flowyarn.table.connectors.pending import PendingTable
+
+        return PendingTable(connector)
+    return connector
+
+
 @cache
 def _connector(name: str) -> Connector:
-    connector: Callable[[], Connector] | None = _CONNECTORS.load(name)
-    if connector is not None:
-        return connector()
+    return _factory(name)()
+
+
+@cache
+def _factory(name: str) -> Callable[[], Connector]:
+    factory: Callable[[], Connector] | None = _CONNECTORS.load(name)
+    if factory is not None:
+        return factory
     names = _CONNECTORS.names()
     hint = nearest(name, names) or (
         "a package can bring it: install that for this Python, or write one by "
@@ -73,7 +90,7 @@ def check(table: TableDescriptor) -> None:
     Raises:
         SqlError, ConfigurationError: something is.
     """
-    _connector(table.connector).check(table)
+    _connector_of(table).check(table)
 
 
 def hinted(table: TableDescriptor, options: Mapping[str, str]) -> TableDescriptor:
@@ -83,43 +100,43 @@ def hinted(table: TableDescriptor, options: Mapping[str, str]) -> TableDescripto
         SqlError: its connector does not have one of them.
     """
     changed = replace(table, options={**table.options, **options})
-    _connector(table.connector).check_keys(changed, options)
+    _connector_of(table).check_keys(changed, options)
     return changed
 
 
 def gives_changes(table: TableDescriptor) -> bool:
     """Whether a table's rows may be changed or taken back."""
-    return _connector(table.connector).gives_changes(table)
+    return _connector_of(table).gives_changes(table)
 
 
 def gives_latest_rows(table: TableDescriptor) -> bool:
     """Whether a table only tells the latest row of each key."""
-    return _connector(table.connector).gives_latest_rows
+    return _connector_of(table).gives_latest_rows
 
 
 def metadata_types(table: TableDescriptor) -> Mapping[str, DataType]:
     """The types in which a table's connector reads metadata."""
-    return _connector(table.connector).metadata_types
+    return _connector_of(table).metadata_types
 
 
 def gives_typed_values(table: TableDescriptor) -> bool:
     """Whether decimal numbers that are read have as many digits as their type."""
-    return _connector(table.connector).gives_typed_values(table)
+    return _connector_of(table).gives_typed_values(table)
 
 
 def has_watermarks(table: TableDescriptor) -> bool:
     """Whether a table's source makes watermarks of its own."""
-    return _connector(table.connector).has_watermarks(table)
+    return _connector_of(table).has_watermarks(table)
 
 
 def narrowed(table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
     """A table, perhaps without rows for which a condition is not true."""
-    return _connector(table.connector).narrowed(table, conditions)
+    return _connector_of(table).narrowed(table, conditions)
 
 
 def accepts(table: TableDescriptor) -> Accepts:
     """Which changes can be written to a table."""
-    return _connector(table.connector).accepts(table)
+    return _connector_of(table).accepts(table)
 
 
 def read(
@@ -129,7 +146,7 @@ def read(
     watermarks: WatermarkStrategy | None,
 ) -> DataStream:
     """A table's rows: the data's columns, then metadata."""
-    return _connector(table.connector).read(env, table, name, watermarks)
+    return _connector_of(table, name).read(env, table, name, watermarks)
 
 
 def lookup(table: TableDescriptor, keys: Sequence[str]) -> TableLookup:
@@ -138,19 +155,19 @@ def lookup(table: TableDescriptor, keys: Sequence[str]) -> TableLookup:
     Raises:
         SqlError: the connector cannot.
     """
-    return _connector(table.connector).lookup(table, keys)
+    return _connector_of(table).lookup(table, keys)
 
 
 def write(rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
     """Write Rows, which are of the table's type, to it."""
-    return _in_parallel(_connector(table.connector).write(rows, table, name), rows, table)
+    return _in_parallel(_connector_of(table, name).write(rows, table, name), rows, table)
 
 
 def overwrite(
     rows: DataStream, table: TableDescriptor, name: str, partition: Sequence[Any] | None
 ) -> DataStreamSink:
     """The same, in place of what is there; see `Connector.overwrite`."""
-    sink = _connector(table.connector).overwrite(rows, table, name, partition)
+    sink = _connector_of(table, name).overwrite(rows, table, name, partition)
     return _in_parallel(sink, rows, table)
 
 
@@ -167,7 +184,7 @@ def _in_parallel(sink: DataStreamSink, rows: DataStream, table: TableDescriptor)
 
 def between_times(table: TableDescriptor) -> str | None:
     """What is between date and time, if times are to be written as texts."""
-    return _connector(table.connector).between_times(table)
+    return _connector_of(table).between_times(table)
 
 
 def prints(table: TableDescriptor) -> bool:

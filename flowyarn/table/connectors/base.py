@@ -68,9 +68,13 @@ class Connector:
         required: those without which it cannot be.
         gives_latest_rows: its stream tells the latest row of each key, not what was there before.
         metadata_types: metadata is read in these types, and cast where another one is declared.
+        side_effect_free: Whether planning and lookups leave external systems unchanged. Planning
+            is every method of this class. Read-only mode, which EXPLAIN and `flow info` use,
+            rejects connectors that do not declare this.
     """
 
     name: str
+    side_effect_free = False
     options: Collection[str] = ()
     required: Collection[str] = ()
     gives_latest_rows = False
@@ -121,6 +125,13 @@ class Connector:
         """Say which metadata there is not."""
         column = table.schema.metadata[0]
         raise SqlError(f"the connector {self.name} has no metadata {column.metadata!r}")
+
+    def is_missing(self, table: TableDescriptor, name: str) -> bool:
+        """Return whether `read` and `write` would create the table.
+
+        Read-only mode plans such a table as an empty one, and calls neither method.
+        """
+        return False
 
     def gives_changes(self, table: TableDescriptor) -> bool:
         """Whether rows may be changed or taken back."""

@@ -40,7 +40,7 @@ def written(node: Node) -> str:
         case Literal():
             return _literal(node.value)
         case Name():
-            return ".".join([f"`{part}`" for part in node.parts])
+            return quoted(*node.parts)
         case Star():
             return ".".join([*node.qualifier, "*"])
         case Word():
@@ -48,7 +48,7 @@ def written(node: Node) -> str:
         case NamedArgument():
             return f"{node.name} => {written(node.value)}"
         case FieldOf():
-            return f"{written(node.row)}.`{node.name}`"
+            return f"{written(node.row)}.{quoted(str(node.name))}"
         case Cast():
             return f"{'TRY_' * node.safe}CAST({written(node.value)} AS {node.data_type})"
         case Case():
@@ -84,6 +84,11 @@ def _call(node: Call) -> str:
         side, value, *character = arguments
         return f"TRIM({' '.join([side, *character])} FROM {value})"
     return f"{node.name}({'DISTINCT ' * node.distinct}{', '.join(arguments)})"
+
+
+def quoted(*parts: str) -> str:
+    """Return an identifier, or a path of identifiers, in backticks."""
+    return ".".join(["`" + part.replace("`", "``") + "`" for part in parts])
 
 
 def text(value: str) -> str:

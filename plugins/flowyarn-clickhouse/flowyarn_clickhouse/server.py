@@ -140,7 +140,8 @@ class ClickHouse:
 
 def quoted(name: str) -> str:
     """A name as SQL has it; that of a table may have its database in front."""
-    return ".".join([f"`{part.replace('`', '``')}`" for part in name.split(".")])
+    escaped = name.replace("\\", "\\\\").replace("`", "``")
+    return ".".join([f"`{part}`" for part in escaped.split(".")])
 
 
 def literal(value: object) -> str:

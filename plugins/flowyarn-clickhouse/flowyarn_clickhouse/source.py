@@ -63,6 +63,8 @@ class ClickHouseSource(Source):
         InputError (when the job runs): the server does not answer, or refuses the query.
     """
 
+    side_effect_free = True
+
     def __init__(
         self, server: ClickHouse, table: str, row_type: RowType, *, final: bool = False
     ) -> None:

@@ -16,6 +16,7 @@ class ClickHouseTable(Connector):
     """Rows that are there when the job reads them; with a primary key, rows that are replaced."""
 
     name = "clickhouse"
+    side_effect_free = True
     options = (
         "url",
         "database-name",

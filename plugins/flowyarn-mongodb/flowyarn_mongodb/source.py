@@ -49,6 +49,8 @@ class MongoSource(Source):
             is of another type than its column.
     """
 
+    side_effect_free = True
+
     def __init__(
         self,
         collection: MongoCollection,

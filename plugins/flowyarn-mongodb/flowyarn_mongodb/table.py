@@ -15,6 +15,7 @@ class MongoTable(Connector):
     """Documents that are there when the job reads them; with a primary key, ones that change."""
 
     name = "mongodb"
+    side_effect_free = True
     options = (
         "uri",
         "database",

@@ -168,7 +168,7 @@ class _LinesConnector(Connector):
 
 
 _LINES = _LinesConnector()
-_usual = connectors._connector
-connectors._connector = (  # type: ignore[assignment]
-    lambda name: _LINES if name == "lines" else _usual(name)
+_usual = connectors._factory
+connectors._factory = (  # type: ignore[assignment]
+    lambda name: (lambda: _LINES) if name == "lines" else _usual(name)
 )

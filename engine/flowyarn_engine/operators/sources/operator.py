@@ -57,6 +57,7 @@ class _ReaderContext:
         on_columns = [one.takes_columns or one.tries_columns for one in chained]
         self.columns_wanted = any(on_columns)
         self.rows_wanted = not all(on_columns)
+        self.source_id = f"{context.task.job_id}-{context.operator_id[:8]}"
         self.subtask_index = context.task.subtask_index
         self.parallelism = context.task.parallelism
         self.configuration: Mapping[str, str] = context.configuration

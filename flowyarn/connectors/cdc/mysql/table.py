@@ -54,6 +54,7 @@ class MySqlCdc(CdcTable):
     """Tables of MySQL or MariaDB, read from the binary log."""
 
     name = "mysql-cdc"
+    side_effect_free = True
     options = (
         *CdcTable.options,
         *_FULFILLED,

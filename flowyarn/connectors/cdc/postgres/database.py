@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Generator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from threading import Event
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.connectors.cdc.database import (
@@ -27,7 +28,7 @@ from flowyarn.connectors.cdc.postgres.log import Position, PostgresLog
 from flowyarn.connectors.cdc.postgres.order import named, quoted
 from flowyarn.connectors.cdc.postgres.preparation import Preparation
 from flowyarn.connectors.cdc.postgres.server import Server
-from flowyarn.connectors.cdc.postgres.slot import Slot
+from flowyarn.connectors.cdc.postgres.slot import ON_REQUEST, Slot
 from flowyarn.connectors.cdc.selection import Selection
 
 if TYPE_CHECKING:
@@ -66,11 +67,13 @@ class PostgresDatabase(Database):
     """Tables of a PostgreSQL database.
 
     Attributes:
-        slot: made if it is not there, and so is its publication.
+        slot: The replication slot, which a fresh start creates together with its publication.
         chunk_rows: of a chunk; None: as many as make at most a thousand chunks.
         fetch_rows: that are fetched at one go.
         ignores_truncate: tables that are emptied are passed over.
         ends_with_job: the slot is dropped when the job is cancelled.
+        source_id: The source that uses the database; see `for_source`.
+        released: Set by `release`, to stop a preparation that is still waiting.
     """
 
     startup_modes = (
@@ -87,9 +90,20 @@ class PostgresDatabase(Database):
     fetch_rows: int = 1024
     ignores_truncate: bool = False
     ends_with_job: bool = False
+    source_id: str = ""
+    released: Event | None = None
+
+    def for_source(self, source_id: str) -> PostgresDatabase:
+        server = replace(self.server, application_name=f"flowyarn {source_id}")
+        return replace(self, server=server, source_id=source_id, released=Event())
 
     def prepare(self, startup: Startup) -> Start:
-        return Preparation(self.server, self.selection, self.slot).start(startup)
+        preparation = Preparation(
+            self.server, self.selection, self.slot, self.source_id, self.released or Event()
+        )
+        start = preparation.start(startup)
+        # The option `debezium.slot.drop.on.stop` asks to drop a slot that the job has adopted.
+        return start._replace(owner=ON_REQUEST) if self.ends_with_job and not start.owner else start
 
     def cut(self, table: Table, low: Key | None) -> tuple[Sequence[Key], bool]:
         key = _key(table)
@@ -100,7 +114,7 @@ class PostgresDatabase(Database):
             while time.monotonic() < end_s:
                 where, values = _between(table, low, None)
                 found = connection.execute(
-                    f"SELECT {key} FROM {named(table)} WHERE {where} "
+                    f"SELECT {key} FROM ONLY {named(table)} WHERE {where} "
                     f"ORDER BY {key} OFFSET {rows - 1} LIMIT 1",
                     values,
                 ).fetchone()
@@ -120,7 +134,8 @@ class PostgresDatabase(Database):
             mark = Mark(_seen(connection))
             with connection.cursor("chunk") as cursor:
                 cursor.execute(
-                    f"SELECT {columns} FROM {named(table)} WHERE {where} ORDER BY {_key(table)}",
+                    f"SELECT {columns} FROM ONLY {named(table)} WHERE {where} "
+                    f"ORDER BY {_key(table)}",
                     values,
                 )
                 rows = cursor.fetchmany(self.fetch_rows)
@@ -133,8 +148,10 @@ class PostgresDatabase(Database):
     def open_log(self, tables: Sequence[Table], position: Position) -> PostgresLog:
         return PostgresLog(self.server, self.slot, tables, position, self.ignores_truncate)
 
-    def release(self) -> None:
-        self.slot.release(self.server)
+    def release(self, start: Start | None) -> None:
+        if self.released is not None:
+            self.released.set()
+        self.slot.release(self.server, self.source_id if start is None else start.owner)
 
     def has_seen(self, mark: Mark, commit: Commit) -> bool:
         low, high, running, _ = mark.seen

@@ -231,7 +231,7 @@ class PostgresLog(Log):
                 hint="its log has other positions: start the job without its checkpoints, to copy "
                 "the tables again",
             )
-        refusal = stream.start(*self._slot, self._position.lsn)
+        refusal = stream.start(self._slot.name, self._slot.publication, self._position.lsn)
         if refusal is None:
             self._stream = stream
             return stream

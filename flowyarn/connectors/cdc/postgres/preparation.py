@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Collection, Sequence
+from threading import Event
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.connectors.backoff import OutageLog
@@ -16,7 +17,7 @@ from flowyarn.connectors.cdc.postgres.replication import ReplicationStream
 from flowyarn.connectors.cdc.postgres.server import Server
 from flowyarn.connectors.cdc.postgres.slot import Slot
 from flowyarn.connectors.cdc.selection import Selection
-from flowyarn.errors import ConfigurationError
+from flowyarn.errors import ConfigurationError, InputError
 
 if TYPE_CHECKING:
     from psycopg import Connection
@@ -30,6 +31,16 @@ FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition
     AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast')
 ORDER BY 1, 2
+"""
+_CHILDREN_SQL: Final = """
+SELECT inhrelid::regclass::text FROM pg_inherits WHERE inhparent = %s AND inhrelid <> ALL(%s::oid[])
+"""
+#: Since PostgreSQL 18, publishing a table without these columns makes its updates fail.
+_GENERATED_SQL: Final = """
+SELECT attname FROM pg_attribute a
+WHERE attrelid = (quote_ident(%s) || '.' || quote_ident(%s))::regclass AND NOT attisdropped
+    AND coalesce(to_jsonb(a)->>'attgenerated', '') <> ''
+    AND current_setting('server_version_num')::int >= 180000
 """
 _COLUMNS_SQL: Final = """
 SELECT attname, format_type(atttypid, NULL) FROM pg_attribute a
@@ -73,12 +84,21 @@ class _Found(NamedTuple):
 
 
 class Preparation:
-    """Finds tables, and makes the publication and the slot if they are not there."""
+    """Validates the tables, and creates the publication and the slot.
 
-    def __init__(self, server: Server, selection: Selection, slot: Slot) -> None:
+    Args:
+        source_id: The owner to record for a new slot.
+        released: Set when the job has ended. Nothing is created after that.
+    """
+
+    def __init__(
+        self, server: Server, selection: Selection, slot: Slot, source_id: str, released: Event
+    ) -> None:
         self._server = server
         self._selection = selection
         self._slot = slot
+        self._source_id = source_id
+        self._released = released
 
     def start(self, startup: Startup) -> Start:
         """See `Database.prepare`."""
@@ -86,13 +106,20 @@ class Preparation:
             self._check_settings(connection)
             found = self._find(connection)
             tables = tuple([self._table(connection, one) for one in found])
-            self._publish(connection, tables)
-            lsn = self._reserve(connection, startup.mode)
+            while not self._slot.try_lock(connection):
+                self._pause(_PAUSE_S)
+            if startup.mode is StartupMode.COMMITTED_OFFSET:
+                owner = ""
+                self._adopt_slot(connection, tables)
+            else:
+                owner = self._source_id
+                self._create_slot(connection, tables)
+            lsn = int(self._slot_column(connection, "confirmed_flush_lsn - '0/0'::pg_lsn"))
             # All snapshots from now on must see what was committed before the slot's position.
             self._await_old_transactions(connection)
         stream = ReplicationStream(self._server.conninfo)
         try:
-            return Start(tables, Position(stream.system_identifier(), lsn))
+            return Start(tables, Position(stream.system_identifier(), lsn), owner)
         finally:
             stream.close()
 
@@ -128,6 +155,13 @@ class Preparation:
                 raise ConfigurationError(
                     f"the log does not have the old rows of the table {one.path}",
                     hint=f"ALTER TABLE {one.path} REPLICA IDENTITY FULL",
+                )
+            children = connection.execute(_CHILDREN_SQL, (one.oid, [t.oid for t in found]))
+            if child := children.fetchone():
+                raise ConfigurationError(
+                    f"table {child[0]} inherits from {one.path} but is not selected",
+                    detail=f"its rows, which queries of {one.path} return, would be missing",
+                    hint="use a 'table-name' pattern that matches the child tables too",
                 )
         return found
 
@@ -180,7 +214,7 @@ class Preparation:
             (name,),
         ).fetchone()
         if row is None:
-            names = ", ".join([named(table) for table in tables])
+            names = _table_list(connection, tables)
             self._create(connection, f"CREATE PUBLICATION {quoted(name)} FOR TABLE {names}")
             return
         if not row[1]:
@@ -200,7 +234,7 @@ class Preparation:
                 )
         missing = [one for one in tables if (one.schema, one.name) not in found]
         if missing:
-            names = ", ".join([named(table) for table in missing])
+            names = _table_list(connection, missing)
             self._create(connection, f"ALTER PUBLICATION {quoted(name)} ADD TABLE {names}")
 
     def _create(self, connection: Connection[Any], sql: str) -> None:
@@ -218,52 +252,74 @@ class Preparation:
                 "execute the statement",
             ) from error
 
-    def _reserve(self, connection: Connection[Any], mode: StartupMode) -> int:
-        """Have the server keep its log from now on; the LSN from which on it does."""
+    def _adopt_slot(self, connection: Connection[Any], tables: Sequence[Table]) -> None:
+        """Prepare to continue at the position of an existing slot."""
         name = self._slot.name
-        where = f"WHERE slot_name = '{name}'"
-        plugin = self._await_free_slot(connection, where)
+        self._await_free_slot(connection)
+        if self._slot_column(connection, "slot_name") is None:
+            raise ConfigurationError(
+                f"there is no replication slot {name} whose position could be gone on from",
+                hint="'scan.startup.mode' = 'initial' makes it, and copies the tables",
+            )
+        self._publish(connection, tables)
+
+    def _create_slot(self, connection: Connection[Any], tables: Sequence[Table]) -> None:
+        """Record this job as the owner, and create the publication and the slot."""
+        slot = self._slot
+        if self._slot_column(connection, "slot_name") is not None:
+            # An attempt of this job may have failed before its first checkpoint.
+            if not (slot.replaces_existing or slot.is_owned_by(connection, self._source_id)):
+                raise ConfigurationError(
+                    f"replication slot {slot.name} already exists, and this job did not create it",
+                    detail="another job may be reading it, or may need it to resume",
+                    hint="choose another 'slot.name', or resume the other job with `flow run -s`; "
+                    "to discard the slot and its changes, set 'slot.if-exists' = 'replace'",
+                )
+            self._await_free_slot(connection)
+            logger.info("Replacing the replication slot slot=%s", slot.name)
+            _value(connection, f"SELECT pg_drop_replication_slot('{slot.name}')")
+        self._pause(0)
+        slot.record_owner(connection, self._source_id)
+        self._publish(connection, tables)
+        # The server would wait for them, too, but without a word.
+        self._await_old_transactions(connection)
+        self._create(
+            connection, f"SELECT pg_create_logical_replication_slot('{slot.name}', 'pgoutput')"
+        )
+
+    def _slot_column(self, connection: Connection[Any], expression: str) -> Any:
+        """Return a value from the slot's row of `pg_replication_slots`, or None without a slot."""
+        sql = f"SELECT {expression} FROM pg_replication_slots WHERE slot_name = %s"
+        row = connection.execute(sql.encode(), (self._slot.name,)).fetchone()
+        return None if row is None else row[0]
+
+    def _await_free_slot(self, connection: Connection[Any]) -> None:
+        """Wait until the slot has no reader, and check that it is a slot of this kind."""
+        name = self._slot.name
+        plugin = self._slot_column(connection, "coalesce(plugin, 'physical')")
         if plugin not in (None, "pgoutput"):
             raise ConfigurationError(
                 f"the replication slot {name} is one of the plugin {plugin}, not of pgoutput",
                 hint="choose another 'slot.name'",
             )
-        if mode is StartupMode.COMMITTED_OFFSET:
-            if plugin is None:
-                raise ConfigurationError(
-                    f"there is no replication slot {name} whose position could be gone on from",
-                    hint="'scan.startup.mode' = 'initial' makes it, and copies the tables",
-                )
-        else:
-            if plugin is not None:
-                # The slot's old content is not needed, and could not be read with the new
-                # publication.
-                logger.info("a replication slot is made anew slot=%s", name)
-                _value(connection, f"SELECT pg_drop_replication_slot('{name}')")
-            # The server would wait for them, too, but without a word.
-            self._await_old_transactions(connection)
-            self._create(
-                connection, f"SELECT pg_create_logical_replication_slot('{name}', 'pgoutput')"
+        if self._slot_column(connection, "database <> current_database()"):
+            raise ConfigurationError(
+                f"replication slot {name} belongs to another database",
+                hint="choose another 'slot.name'",
             )
-        lsn = f"SELECT confirmed_flush_lsn - '0/0'::pg_lsn FROM pg_replication_slots {where}"
-        return int(_value(connection, lsn))
-
-    def _await_free_slot(self, connection: Connection[Any], where: str) -> str | None:
-        """Wait until nobody reads the slot any more; its plugin, or None if there is no slot."""
         end_s = time.monotonic() + TAKEN_MAX_S
-        while True:
-            row = connection.execute(
-                f"SELECT plugin, active_pid FROM pg_replication_slots {where}".encode()
-            ).fetchone()
-            if row is None or row[1] is None:
-                return None if row is None else str(row[0])
+        while (reader := self._slot_column(connection, "active_pid")) is not None:
             if time.monotonic() > end_s:
                 raise ConfigurationError(
-                    f"the replication slot {self._slot.name} is read by somebody else",
-                    detail=f"by the server's process {row[1]}",
+                    f"the replication slot {name} is read by somebody else",
+                    detail=f"by the server's process {reader}",
                     hint="each job needs a 'slot.name' of its own",
                 )
-            time.sleep(_PAUSE_S)
+            self._pause(_PAUSE_S)
+
+    def _pause(self, duration_s: float) -> None:
+        if self._released.wait(duration_s):
+            raise InputError("the job ended while its replication slot was being prepared")
 
     def _await_old_transactions(self, connection: Connection[Any]) -> None:
         """Wait until all transactions have ended that run now."""
@@ -277,7 +333,21 @@ class Preparation:
                     "processes=%s",
                     _value(connection, _WRITERS_SQL),
                 )
-            time.sleep(_PAUSE_S)
+            self._pause(_PAUSE_S)
+
+
+def _table_list(connection: Connection[Any], tables: Sequence[Table]) -> str:
+    """Return the tables as a publication lists them, if publishing them breaks no writes."""
+    for table in tables:
+        if column := connection.execute(_GENERATED_SQL, (table.schema, table.name)).fetchone():
+            raise ConfigurationError(
+                f"cannot publish table {table.path}: it has the generated column {column[0]!r}",
+                detail="PostgreSQL would reject the application's updates and deletes",
+                hint="create a publication WITH (publish_generated_columns = stored), and name it "
+                "in 'debezium.publication.name'",
+            )
+    # Without ONLY, child tables would be published too, whatever their replica identity.
+    return ", ".join([f"ONLY {named(table)}" for table in tables])
 
 
 def _value(connection: Connection[Any], sql: str) -> Any:

@@ -57,7 +57,7 @@ class ReplicationStream:
         """Have the slot's messages sent; None, or why the server does not."""
         from psycopg import pq
 
-        names = publication.replace("'", "''")
+        names = publication.replace('"', '""').replace("'", "''")
         command = (
             f'START_REPLICATION SLOT "{slot}" LOGICAL {lsn >> 32:X}/{lsn & 0xFFFFFFFF:X} '
             f"(proto_version '1', publication_names '\"{names}\"')"

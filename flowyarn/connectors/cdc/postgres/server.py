@@ -42,6 +42,7 @@ class Server:
         timeout_s: for one try to connect.
         patience_s: how long a server may be away before the job fails.
         parameters: more of libpq's, `sslmode` say.
+        application_name: The name of the connections in `pg_stat_activity`.
     """
 
     host: str
@@ -52,6 +53,7 @@ class Server:
     timeout_s: int = 30
     patience_s: float = 60.0
     parameters: Mapping[str, str] = field(default_factory=dict)
+    application_name: str = "flowyarn"
 
     @property
     def address(self) -> str:
@@ -70,7 +72,7 @@ class Server:
             password=self.password,
             dbname=self.database,
             connect_timeout=self.timeout_s,
-            application_name="flowyarn",
+            application_name=self.application_name,
             options=_SESSION,
             **self.parameters,
         )

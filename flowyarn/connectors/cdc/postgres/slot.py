@@ -1,74 +1,178 @@
-"""Replication slots: what a server keeps for a job, and how it gets rid of that."""
+"""Replication slots, and the record of which job has created them.
+
+PostgreSQL stores no owner for a slot. The record is therefore a comment on the publication
+`flowyarn_<slot name>`, written before the slot is created. If the job cannot create that
+publication, the record is the name of a physical slot, which retains no WAL. An advisory lock
+serializes the jobs that create or drop the same slot.
+"""
 
 from __future__ import annotations
 
+import hashlib
 import logging
 import re
 import time
+from contextlib import suppress
 from dataclasses import replace
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.connectors.cdc.postgres.order import quoted
 from flowyarn.connectors.cdc.postgres.server import Server
-from flowyarn.errors import ConfigurationError, FlowyarnError
+from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
+
+if TYPE_CHECKING:
+    from psycopg import Connection
 
 logger = logging.getLogger(__name__)
 
+#: Stands for the owner when an option asks to drop a slot that the job did not create.
+ON_REQUEST: Final = "on request"
+#: The start of the comment on a publication that flowyarn has created. The owner follows.
+_COMMENT_PREFIX: Final = "Created by flowyarn for "
 #: How long a job's end may take to release the slot, s.
 _RELEASE_MAX_S: Final = 10
 _PAUSE_S: Final = 0.1
+_NAME_LENGTH_MAX: Final = 63
 
 
 class Slot(NamedTuple):
-    """A replication slot and the publication that it is read with."""
+    """A replication slot and the publication that it is read with.
+
+    Attributes:
+        replaces_existing: Whether a fresh start may drop an inactive slot of another job.
+    """
 
     name: str
     publication: str
+    replaces_existing: bool = False
 
     @classmethod
-    def of(cls, name: str, publication: str | None = None) -> Slot:
-        """A slot by its name; without a publication one of its own.
+    def of(cls, name: str, publication: str | None = None, replaces_existing: bool = False) -> Slot:
+        """Return a slot. By default, it uses the publication `flowyarn_<name>`.
 
         Raises:
-            ConfigurationError: PostgreSQL does not have such names.
+            ConfigurationError: If the name is not valid in PostgreSQL.
         """
         if not re.fullmatch("[a-z0-9_]{1,63}", name):
             raise ConfigurationError(f"a slot's name has small letters, digits and _, not {name!r}")
-        return cls(name, publication or _own_publication(name))
+        return cls(name, publication or _own_publication(name), replaces_existing)
 
-    def release(self, server: Server) -> None:
-        """Drop it, and its publication if that is its own. What goes wrong is logged."""
-        patient = replace(server, timeout_s=_RELEASE_MAX_S, patience_s=0)
+    @property
+    def own_publication(self) -> str:
+        """The name of the publication that records the slot's owner."""
+        return _own_publication(self.name)
+
+    def try_lock(self, connection: Connection[Any]) -> bool:
+        """Try to exclude other jobs from the slot until the connection closes."""
+        sql = "SELECT pg_try_advisory_lock(hashtext(%s))"
+        return connection.execute(sql, (f"flowyarn slot {self.name}",)).fetchone() == (True,)
+
+    def is_owned_by(self, connection: Connection[Any], owner: str) -> bool:
+        """Return whether the record names this owner."""
+        markers = self._markers(connection)
+        return self._marker(owner) in markers or self._commented_owner(connection) == owner
+
+    def record_owner(self, connection: Connection[Any], owner: str) -> None:
+        """Replace the record. The slot must not exist, and the caller must hold the lock."""
+        from psycopg import errors, sql
+
+        name = sql.Identifier(self.own_publication)
+        self._drop_markers(connection)
         try:
-            with patient.session() as connection:
-                end_s = time.monotonic() + _RELEASE_MAX_S
-                # The server may not have noticed yet that its last reader is gone.
-                while connection.execute(
-                    "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots "
-                    "WHERE slot_name = %s AND active_pid IS NOT NULL",
-                    (self.name,),
-                ).fetchone():
-                    if time.monotonic() > end_s:
-                        break
-                    time.sleep(_PAUSE_S)
-                connection.execute(
-                    "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots "
-                    "WHERE slot_name = %s",
-                    (self.name,),
-                )
-                if self.publication == _own_publication(self.name):
-                    name = quoted(self.publication).replace("%%", "%")
-                    connection.execute(f"DROP PUBLICATION IF EXISTS {name}".encode())
+            with connection.transaction():
+                # A publication without its slot is a leftover, and may have other tables.
+                self._drop_own_publication(connection)
+                connection.execute(sql.SQL("CREATE PUBLICATION {}").format(name))
+                comment = sql.SQL("COMMENT ON PUBLICATION {} IS {}")
+                connection.execute(comment.format(name, _COMMENT_PREFIX + owner))
+        except (errors.InsufficientPrivilege, errors.DuplicateObject):
+            # Without the REPLICATION privilege, creating the real slot reports the error.
+            with suppress(errors.InsufficientPrivilege):
+                create = "SELECT pg_create_physical_replication_slot(%s)"
+                connection.execute(create, (self._marker(owner),))
+
+    def _commented_owner(self, connection: Connection[Any]) -> str | None:
+        """Return the owner in the comment, or None if flowyarn has not created the publication."""
+        row = connection.execute(
+            "SELECT obj_description(oid, 'pg_publication') FROM pg_publication WHERE pubname = %s",
+            (self.own_publication,),
+        ).fetchone()
+        comment = str(row[0]) if row else ""
+        is_own = comment.startswith(_COMMENT_PREFIX)
+        return comment.removeprefix(_COMMENT_PREFIX) if is_own else None
+
+    def _drop_own_publication(self, connection: Connection[Any]) -> None:
+        if self._commented_owner(connection) is not None:
+            connection.execute(f"DROP PUBLICATION {quoted(self.own_publication)}".encode())
+
+    def _marker(self, owner: str) -> str:
+        return f"flowyarn_owner_{_digest(self.name)}_{_digest(owner)}"
+
+    def _markers(self, connection: Connection[Any]) -> list[str]:
+        prefix = self._marker("").rpartition("_")[0]
+        rows = connection.execute("SELECT slot_name FROM pg_replication_slots WHERE plugin IS NULL")
+        return [name for (name,) in rows if name.startswith(prefix)]
+
+    def _drop_markers(self, connection: Connection[Any]) -> None:
+        for name in self._markers(connection):
+            connection.execute("SELECT pg_drop_replication_slot(%s)", (name,))
+
+    def release(self, server: Server, owner: str) -> None:
+        """Drop the slot and its own publication if they belong to `owner`. Failures are logged."""
+        try:
+            with replace(server, timeout_s=_RELEASE_MAX_S, patience_s=0).session() as connection:
+                self._release(connection, server.application_name, owner)
         except FlowyarnError as error:
             logger.warning(
-                "the replication slot is still there, and has the server keep its log: "
-                "SELECT pg_drop_replication_slot('%s') removes it reason=%s",
+                "Cannot drop the replication slot, which retains WAL until it is dropped with "
+                "SELECT pg_drop_replication_slot('%s'): %s",
                 self.name,
                 error,
             )
-        else:
-            logger.info("the replication slot was dropped slot=%s", self.name)
+
+    def _release(self, connection: Connection[Any], application_name: str, owner: str) -> None:
+        def may_drop() -> bool:
+            return owner == ON_REQUEST or self.is_owned_by(connection, owner)
+
+        deadline_s = time.monotonic() + _RELEASE_MAX_S
+        while True:
+            # The server may not have noticed that this job's reader is gone, and a canceled job may
+            # still be creating the slot. The application name is unique to this job's source.
+            connection.execute(
+                "SELECT pg_terminate_backend(pid) FROM pg_replication_slots "
+                "JOIN pg_stat_activity ON pid = active_pid "
+                "WHERE slot_name = %s AND application_name = %s",
+                (self.name, application_name),
+            )
+            if not may_drop():
+                return
+            is_active = connection.execute(
+                "SELECT 1 FROM pg_replication_slots WHERE slot_name = %s AND active", (self.name,)
+            ).fetchone()
+            if not is_active and self.try_lock(connection):
+                break
+            if time.monotonic() > deadline_s:
+                raise InputError("another connection is using the slot")
+            time.sleep(_PAUSE_S)
+        if not may_drop():
+            return  # another job took the name just before the lock
+        connection.execute(
+            "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots "
+            "WHERE slot_name = %s AND database = current_database()",
+            (self.name,),
+        )
+        self._drop_markers(connection)
+        self._drop_own_publication(connection)
+        logger.info("Dropped the replication slot slot=%s", self.name)
 
 
 def _own_publication(name: str) -> str:
-    return f"flowyarn_{name}"[:63]
+    publication = f"flowyarn_{name}"
+    if len(publication) <= _NAME_LENGTH_MAX:
+        return publication
+    # Slots whose names differ only at the end must not share a record.
+    return f"{publication[: _NAME_LENGTH_MAX - 17]}_{_digest(name)}"
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:16]

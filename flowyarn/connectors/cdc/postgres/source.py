@@ -21,6 +21,7 @@ class PostgresSourceBuilder(CdcSourceBuilder):
     def __init__(self) -> None:
         super().__init__()
         self._slot = ""
+        self._replaces_slot = False
         self._confirmation_delay = CONFIRMATION_DELAY
 
     def database(self, database: str) -> PostgresSourceBuilder:
@@ -35,9 +36,18 @@ class PostgresSourceBuilder(CdcSourceBuilder):
         return self
 
     def slot_name(self, slot_name: str) -> PostgresSourceBuilder:
-        """Set the replication slot. It is made if it is not there; each job needs its own."""
+        """Set the replication slot. Each job needs its own, and creates it at a fresh start."""
         self._called.add("slot_name")
         self._slot = slot_name
+        return self
+
+    def replace_existing_slot(self, replace: bool = True) -> PostgresSourceBuilder:
+        """Let a fresh start drop an inactive slot of the same name, instead of failing.
+
+        Args:
+            replace: Whether to drop the slot. The job that used it can no longer be resumed.
+        """
+        self._replaces_slot = replace
         return self
 
     def decoding_plugin_name(self, name: str) -> PostgresSourceBuilder:
@@ -59,7 +69,7 @@ class PostgresSourceBuilder(CdcSourceBuilder):
             PostgresDatabase(
                 Server(**self._server),
                 Selection(names_of(self._tables, self._schemas)),
-                Slot.of(self._slot),
+                Slot.of(self._slot, replaces_existing=self._replaces_slot),
                 **self._reading,
             ),
             self._startup.startup,

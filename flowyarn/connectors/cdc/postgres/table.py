@@ -23,6 +23,7 @@ from flowyarn.table.connectors.base import choice, milliseconds, number
 from flowyarn.table.table_descriptor import TableDescriptor
 
 _PUBLICATION: Final = "debezium.publication.name"
+_IF_EXISTS: Final = "slot.if-exists"
 _SKIPPED: Final = "debezium.skipped.operations"
 _DROP: Final = "debezium.slot.drop.on.stop"
 _CONFIRMATION_DELAY: Final = "scan.lsn-commit.checkpoints-num-delay"
@@ -36,10 +37,12 @@ class PostgresCdc(CdcTable):
     """Tables of PostgreSQL, read through a replication slot."""
 
     name = "postgres-cdc"
+    side_effect_free = True
     options = (
         *CdcTable.options,
         "schema-name",
         "slot.name",
+        _IF_EXISTS,
         "decoding.plugin.name",
         "changelog-mode",
         _CONFIRMATION_DELAY,
@@ -88,7 +91,11 @@ class PostgresCdc(CdcTable):
                 tuple([column.name for column in table.schema.physical_fields]),
                 options.get(CHUNK_KEY),
             ),
-            Slot.of(options["slot.name"], options.get(_PUBLICATION)),
+            Slot.of(
+                options["slot.name"],
+                options.get(_PUBLICATION),
+                choice(table, _IF_EXISTS, ("fail", "replace")) == "replace",
+            ),
             number(table, CHUNK_SIZE, 0) or None,
             number(table, FETCH_SIZE, 1024),
             choice(table, _SKIPPED, ("none", "t")) == "t",

@@ -22,6 +22,7 @@ def text(*paths):
 class Wire:
     """Both contexts of a source. Messages arrive in order, when `deliver` is called."""
 
+    source_id = "job-source"
     batch = False
     makes_watermarks = False
     send_watermark = None

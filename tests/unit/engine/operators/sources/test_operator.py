@@ -39,6 +39,7 @@ from flowyarn_engine.operators.sources import events
 
 
 class CoordinatorContext:
+    job_id = "job"
     operator_name = "Source"
     batch = False
 

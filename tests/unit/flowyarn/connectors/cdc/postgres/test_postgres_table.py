@@ -62,7 +62,7 @@ def test_a_table_has_a_database_and_a_slot() -> None:
     described = table(**{"debezium.database.sslmode": "require", "connect.timeout": "10 s"})
     PostgresCdc().check(described)
     made: Any = PostgresCdc().database(described)
-    assert made.slot == ("flow_orders", "flowyarn_flow_orders")
+    assert made.slot == ("flow_orders", "flowyarn_flow_orders", False)
     assert made.server.parameters == {"sslmode": "require"}
     assert (made.server.timeout_s, made.server.patience_s) == (10, 30)
     assert made.selection.names == (("public", "orders"),)

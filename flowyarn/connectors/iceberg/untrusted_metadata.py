@@ -1,0 +1,106 @@
+"""Protection against Iceberg metadata, which every writer of a table can change.
+
+pyiceberg imports the classes that table properties name, and deletes the files that metadata
+lists. The classes here remove both powers from the metadata. Requires pyiceberg.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+from pyiceberg.catalog import Catalog
+from pyiceberg.io import FileIO, InputFile, OutputFile
+from pyiceberg.table import Table
+from pyiceberg.table.locations import LocationProvider, load_location_provider
+from pyiceberg.table.metadata import TableMetadata
+
+from flowyarn.connectors.files import filesystems as fs
+from flowyarn.connectors.iceberg.files import FileSystems
+from flowyarn.errors import OutputTargetError
+
+logger = logging.getLogger(__name__)
+
+_TABLE_FILE: Final = re.compile(r".*\.(parquet|orc|avro|puffin|metadata\.json(\.gz)?)")
+#: The end of the path of a data file that a flowyarn sink has written; see `lake/files.py`.
+_SINK_FILE: Final = re.compile(r".*/\d+-[0-9a-f]{16}/\d+-\d+\.parquet")
+
+
+def check_writable(properties: Mapping[str, str]) -> None:
+    """Reject table properties that make a writer import a class.
+
+    Raises:
+        OutputTargetError: If the table has such a property.
+    """
+    for key in properties:
+        if key.startswith("write.py-"):
+            raise OutputTargetError(
+                f"cannot write to an Iceberg table that has the property {key!r}",
+                detail="the property names Python code, and flowyarn never runs code from a table",
+                hint="remove the property with the engine that has set it",
+            )
+
+
+def location_provider(metadata: TableMetadata) -> LocationProvider:
+    """Return the built-in provider of paths for a table's new files; see `check_writable`."""
+    check_writable(metadata.properties)
+    return load_location_provider(metadata.location, metadata.properties)
+
+
+class GuardedCatalog(Catalog):
+    """A catalog that ignores `py-io-impl`, and always uses flowyarn's file systems."""
+
+    def _load_file_io(self, properties: Any = None, location: str | None = None) -> FileIO:
+        return FileSystems()
+
+
+class GuardedTable(Table):
+    """A table that runs no code from its properties and deletes only its own files."""
+
+    def __init__(
+        self,
+        names: tuple[str, ...],
+        metadata: TableMetadata,
+        metadata_location: str,
+        catalog: Catalog,
+        config: dict[str, str] | None = None,
+    ) -> None:
+        files = _TableFiles(metadata)
+        super().__init__(names, metadata, metadata_location, files, catalog, config or {})
+
+    def location_provider(self) -> LocationProvider:
+        """Return the built-in provider, whatever class the table's properties name."""
+        return location_provider(self.metadata)
+
+
+class _TableFiles(FileSystems):
+    """Deletes only table files below the table's location.
+
+    A directory that `write.data.path` names may be shared, so only the files of flowyarn's sinks
+    are deleted there.
+    """
+
+    def __init__(self, metadata: TableMetadata) -> None:
+        super().__init__()
+        self._location = metadata.location
+        self._data_path = metadata.properties.get("write.data.path")
+        self._metadata_path = metadata.properties.get("write.metadata.path")
+
+    def delete(self, location: str | InputFile | OutputFile) -> None:
+        path = location if isinstance(location, str) else location.location
+        if self._owns(path):
+            fs.remove(path)
+        else:
+            logger.info("Not deleting a file outside the table's own directories path=%s", path)
+
+    def _owns(self, path: str) -> bool:
+        if not _TABLE_FILE.fullmatch(path):
+            return False
+        if any(fs.is_inside(path, fs.join(self._location, name)) for name in ("data", "metadata")):
+            return True
+        for directory in (self._data_path, self._metadata_path):
+            if directory and fs.is_inside(path, directory):
+                return fs.is_inside(path, self._location) or bool(_SINK_FILE.fullmatch(path))
+        return False

@@ -1,0 +1,136 @@
+"""The in-memory overlay that receives catalog changes in read-only mode."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from flowyarn.errors import SqlError
+from flowyarn.system.read_only import EVERYTHING, is_allowed
+from flowyarn.system.standard_streams import say
+from flowyarn.system.text import printable
+from flowyarn.table.outside_tables import ChangeableTables, OutsideTables, open_catalog
+from flowyarn.table.table_descriptor import PendingChange, TableDescriptor
+
+#: The open catalogs by name and options, so that all sessions of a program see the same changes.
+_catalogs: dict[tuple[str, frozenset[tuple[str, str]]], OutsideTables] = {}
+
+
+def open_read_only(name: str, options: Mapping[str, str]) -> OutsideTables:
+    """Open an external catalog so that no change reaches it.
+
+    Raises:
+        SqlError: If the type or an option is invalid.
+        ReadOnlyError: If the catalog does not declare `side_effect_free`.
+    """
+    key = name, frozenset(options.items())
+    if key not in _catalogs:
+        catalog = open_catalog(name, options)
+        if isinstance(catalog, ChangeableTables):
+            _catalogs[key] = CatalogOverlay(name, catalog)
+        else:
+            _catalogs[key] = _CatalogView(catalog)
+    return _catalogs[key]
+
+
+class _CatalogView:
+    """The reading operations of a catalog. The guard lets calls from this module connect."""
+
+    side_effect_free = True
+
+    def __init__(self, catalog: OutsideTables) -> None:
+        self._catalog = catalog
+
+    def databases(self) -> list[str]:
+        return self._catalog.databases()
+
+    def tables(self, database: str) -> list[str]:
+        return self._catalog.tables(database)
+
+    def table(self, database: str, name: str) -> TableDescriptor | None:
+        return self._catalog.table(database, name)
+
+
+class CatalogOverlay(ChangeableTables):
+    """A catalog as it would be after the program's DDL statements."""
+
+    side_effect_free = True
+
+    def __init__(self, name: str, catalog: ChangeableTables) -> None:
+        self.connector = catalog.connector
+        self._name = name
+        self._catalog = catalog
+        #: Created and altered tables. None marks a dropped table.
+        self._tables: dict[tuple[str, str], TableDescriptor | None] = {}
+        #: Created (True) and dropped (False) databases. Neither has tables in the real catalog.
+        self._databases: dict[str, bool] = {}
+
+    def databases(self) -> list[str]:
+        names = dict.fromkeys(self._catalog.databases(), True) | self._databases
+        return [name for name, exists in names.items() if exists]
+
+    def tables(self, database: str) -> list[str]:
+        names = [] if database in self._databases else self._catalog.tables(database)
+        changes = {name: table for (db, name), table in self._tables.items() if db == database}
+        unchanged = [name for name in names if name not in changes]
+        return sorted([*unchanged, *[name for name, table in changes.items() if table is not None]])
+
+    def table(self, database: str, name: str) -> TableDescriptor | None:
+        if (database, name) in self._tables or database in self._databases:
+            return self._tables.get((database, name))
+        return self._catalog.table(database, name)
+
+    def create(self, database: str, name: str, table: TableDescriptor) -> None:
+        self._check_free(database, name)
+        if table.connector == self.connector:
+            table = replace(table, pending=PendingChange.CREATE)
+        self._tables[database, name] = table
+        self._report("CREATE TABLE", database, name)
+
+    def alter(self, database: str, name: str, table: TableDescriptor) -> None:
+        previous = self.table(database, name)
+        assert previous is not None, "the statement has looked the table up"
+        has_new_columns = table.schema.physical_fields != previous.schema.physical_fields
+        if table.connector == self.connector and has_new_columns:
+            table = replace(table, pending=table.pending or PendingChange.ALTER)
+        self._tables[database, name] = table
+        self._report("ALTER TABLE", database, name)
+
+    def rename(self, database: str, name: str, new_database: str, new_name: str) -> None:
+        self._check_free(new_database, new_name)
+        self._tables[new_database, new_name] = self.table(database, name)
+        self._tables[database, name] = None
+        self._report("ALTER TABLE", database, name)
+
+    def drop(self, database: str, name: str) -> None:
+        self._tables[database, name] = None
+        self._report("DROP TABLE", database, name)
+
+    def create_database(self, name: str, options: Mapping[str, str]) -> None:
+        self._databases[name] = True
+        self._report("CREATE DATABASE", name)
+
+    def drop_database(self, name: str, cascade: bool) -> None:
+        if not cascade and (tables := self.tables(name)):
+            raise SqlError(
+                f"database {name!r} is not empty: it contains {', '.join(tables[:3])}",
+                hint="use DROP DATABASE ... CASCADE to drop its tables too",
+            )
+        self._tables = {key: table for key, table in self._tables.items() if key[0] != name}
+        self._databases[name] = False
+        self._report("DROP DATABASE", name)
+
+    def _check_free(self, database: str, name: str) -> None:
+        if database not in self.databases():
+            raise SqlError(f"database {self._name}.{database} does not exist")
+        if name in self.tables(database):
+            raise SqlError(
+                f"table {self._name}.{database}.{name} already exists",
+                hint="drop it first, or use CREATE TABLE IF NOT EXISTS",
+            )
+
+    def _report(self, statement: str, *names: str) -> None:
+        # `flow apply` allows everything while it compares jobs, and executes the DDL afterwards.
+        if not is_allowed(EVERYTHING):
+            path = ".".join([self._name, *names])
+            say(printable(f"note: not executed in read-only mode: {statement} {path}"))

@@ -13,14 +13,21 @@ _ADDRESS = ("execution.target", "rest.address", "rest.port", "yarn.application.i
 
 
 @click.command("sql-gateway", cls=FlowCommand)
-@click.argument("action", type=click.Choice(ACTIONS))
+@click.argument("action", type=click.Choice([*ACTIONS, "token"]))
 @where_options
 def sql_gateway(action: str, cluster: ClusterOptions) -> None:
     """Serves SQL at port 8083 to Flink's JDBC driver, dbt and others, as Flink's gateway does.
 
-    Their jobs go to the cluster that a `flow run` from here would go to.
+    Their jobs go to the cluster that a `flow run` from here would go to. Clients must send the
+    token that the action `token` prints.
     """
     properties = dict(cluster.properties)
+    if action == "token":
+        from flowyarn.config.file import load_configuration
+        from flowyarn_engine.entrypoint.sql_gateway import token_of
+
+        click.echo(token_of(load_configuration(cluster.config_dir, properties)))
+        return
     if action != "stop":
         from flowyarn.cli.targets import KUBERNETES_SESSION, REMOTE, YARN_SESSION, find_target
 

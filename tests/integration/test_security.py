@@ -238,6 +238,44 @@ def test_who_reaches_the_near_end_of_a_tunnel_can_look_and_no_more(
         tunnel.communicate()
 
 
+#: Forwards one request after its client has hung up, and prints the response's status.
+LATE_PROXY = """
+import socket, struct, sys
+how, port = sys.argv[1:]
+if how == "unix":
+    listener = socket.socket(socket.AF_UNIX)
+    listener.bind("")
+    listener.listen()
+else:
+    listener = socket.create_server(("127.0.0.1", 0))
+client = socket.socket(listener.family)
+client.connect(listener.getsockname())
+accepted, _ = listener.accept()
+if how == "reset":
+    client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+client.close()
+try:
+    accepted.recv(1)
+except ConnectionResetError:
+    pass
+if how == "no client":
+    accepted.close()
+with socket.create_connection(("127.0.0.1", int(port))) as server:
+    server.sendall(b"GET /jobmanager/config HTTP/1.1\\r\\nHost: localhost\\r\\n\\r\\n")
+    print(server.makefile().readline().split()[1])
+"""
+
+
+@pytest.mark.parametrize(
+    "how, status", [("closed", 401), ("reset", 401), ("unix", 401), ("no client", 200)]
+)
+def test_proxy_is_detected_after_its_client_has_hung_up(
+    cluster: Cluster, how: str, status: int
+) -> None:
+    command = [sys.executable, "-c", LATE_PROXY, how, str(cluster.port)]
+    assert int(subprocess.run(command, capture_output=True, check=True).stdout) == status
+
+
 def _own_status(host: str, port: int, **headers: str) -> int:
     """What the owner's own program is answered to a question that only he may ask."""
     connection = http.client.HTTPConnection(host, port, timeout=DEADLINE_S)

@@ -21,6 +21,8 @@ from processes import await_condition
 from requirements import require_java
 from standalone import StandaloneCluster
 
+from flowyarn_engine.rpc.auth import page_token, read_secret, rest_token, view_token
+
 pytestmark = pytest.mark.integration
 
 CLIENTS = Path(__file__).parent / "sql_clients"
@@ -49,12 +51,27 @@ class Gateway:
         )
         await_condition(lambda: ready.exists() or self.process.poll() is not None)
         assert self.process.poll() is None
+        self.token = subprocess.run(
+            [
+                sys.executable,
+                "-m",
+                "flowyarn.cli.main",
+                "sql-gateway",
+                "token",
+                "--configDir",
+                str(cluster.folder / "conf"),
+            ],
+            capture_output=True,
+            text=True,
+            check=True,
+        ).stdout.strip()
         self.session = self.ask("POST", "/sessions", {"sessionName": "test"})["sessionHandle"]
 
-    def ask(self, method: str, path: str, body: Any = None) -> Any:
+    def ask(self, method: str, path: str, body: Any = None, token: str | None = None) -> Any:
         data = None if body is None else json.dumps(body).encode()
         url = f"http://localhost:{self.port}/v2{path}"
-        request = urllib.request.Request(url, data, method=method)
+        headers = {"Authorization": f"Bearer {self.token if token is None else token}"}
+        request = urllib.request.Request(url, data, headers, method=method)
         with urllib.request.urlopen(request, timeout=DEADLINE_S) as answer:
             return json.load(answer)
 
@@ -165,6 +182,7 @@ def test_flinks_jdbc_driver(gateway: Gateway) -> None:
     url = f"jdbc:flink://localhost:{gateway.port}"
     ran = subprocess.run(
         ["java", "-cp", f"{jars}/*", str(CLIENTS / "Query.java"), url, *statements],
+        env={**os.environ, "FLINK_REST_CLIENT_HEADERS": f"Authorization:Bearer {gateway.token}"},
         capture_output=True,
         text=True,
         timeout=DEADLINE_S,
@@ -213,6 +231,7 @@ def test_dbt(gateway: Gateway, tmp_path: Path) -> None:
     project = tmp_path / "project"
     shutil.copytree(CLIENTS / "dbt", project)
     (tmp_path / "orders").mkdir()
+    (tmp_path / ".netrc").write_text(f"machine localhost login dbt password {gateway.token}\n")
     (tmp_path / ".dbt").mkdir()  # it keeps its session there
     (tmp_path / "orders" / "orders.csv").write_text("hat,3\nshoe,8\ncoat,9\n")
 
@@ -241,3 +260,35 @@ def test_dbt(gateway: Gateway, tmp_path: Path) -> None:
     assert "PASS=1" in run("run")
     await_condition(lambda: written() == ["coat,9", "shoe,8"])
     assert "PASS=1" in run("test")
+
+
+def test_gateway_rejects_all_tokens_of_the_cluster(gateway: Gateway) -> None:
+    """The request comes from the owner's own process on loopback, which proves nothing either."""
+    token = rest_token(read_secret(gateway.cluster.folder / "secret"))
+    derived = [page_token(token), view_token(token), page_token(gateway.token)]
+    for wrong in ("", token, *derived):
+        for method, path in (("POST", "/sessions"), ("GET", f"/sessions/{gateway.session}")):
+            with pytest.raises(urllib.error.HTTPError) as caught:
+                gateway.ask(method, path, token=wrong)
+            with caught.value as response:
+                assert response.code == 401
+                assert b"flow sql-gateway token" in response.read()
+
+
+def test_gateway_hides_secrets(gateway: Gateway) -> None:
+    gateway.rows("SET 'security.ssl.rest.keystore-password' = 'hunter2'")
+    gateway.rows(
+        "CREATE TEMPORARY TABLE private (n INT) WITH ('connector' = 'jdbc', 'table-name' = 't', "
+        "'url' = 'jdbc:postgresql://db/shop?password=hunter2', 'password' = 'hunter2')"
+    )
+    session = gateway.ask("GET", f"/sessions/{gateway.session}")
+    gateway.rows("CREATE VIEW hinted AS SELECT * FROM private /*+ OPTIONS('password'='hunter2') */")
+    with pytest.raises(urllib.error.HTTPError) as caught:
+        gateway.rows("SELECT * FROM private /*+ OPTIONS('url'='jdbc:mysql://u:hunter2@db/shop') */")
+    with caught.value as response:
+        assert b"hunter2" not in response.read()
+    statements = ("SET", "SHOW CREATE TABLE private", "SHOW CREATE VIEW hinted")
+    for shown in (session, *map(gateway.rows, statements)):
+        assert "password" in str(shown)
+        assert "hunter2" not in str(shown)
+    gateway.rows("RESET 'security.ssl.rest.keystore-password'")

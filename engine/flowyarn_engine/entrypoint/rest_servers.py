@@ -39,6 +39,7 @@ def rest_servers(
     listeners: list[socket.socket],
     sockets: contextlib.ExitStack,
     owners: list[socket.socket] | None = None,
+    token: str | None = None,
 ) -> RestServers:
     """REST servers that clients on this machine find by their port; to be started.
 
@@ -50,6 +51,7 @@ def rest_servers(
         listeners: where everybody may ask.
         sockets: closes what is opened here.
         owners: further sockets that nobody but the owner reaches.
+        token: The token that clients must send. By default, the cluster's.
     """
     encryption = rest_encryption(
         configuration, secret, configuration.get(options.REST_BIND_ADDRESS)
@@ -57,7 +59,7 @@ def rest_servers(
     url = advertised_url(configuration, secret, listeners)
     port = listeners[0].getsockname()[1]
     own_listener = sockets.enter_context(unix_socket(socket_path("rest", port)))
-    token = configuration.get(options.REST_TOKEN) or rest_token(secret)
+    token = token or configuration.get(options.REST_TOKEN) or rest_token(secret)
     page_host = f"{secrets.token_hex(8)}.localhost"
     app = partial(make_app, token=token, page_host=page_host)
     rest = RestServer(app(), listeners, encryption and encryption.context)

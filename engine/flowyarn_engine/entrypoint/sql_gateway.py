@@ -1,4 +1,4 @@
-"""Where the SQL gateway listens, and whom it believes: as a JobManager's REST server does."""
+"""The listeners and the token of the SQL gateway."""
 
 from __future__ import annotations
 
@@ -10,16 +10,35 @@ from functools import partial
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
+from flowyarn.errors import ConfigurationError
 from flowyarn_engine.entrypoint.listening import rest_sockets
 from flowyarn_engine.entrypoint.process import announce_ready, secret_file
 from flowyarn_engine.entrypoint.rest_servers import rest_servers
 from flowyarn_engine.rest.listener import CONNECTIONS_MAX
 from flowyarn_engine.rest.sql_gateway import Gateway, create_gateway_app
-from flowyarn_engine.rpc.auth import read_or_create_secret
+from flowyarn_engine.rpc.auth import SECRET_BYTES_MIN, gateway_token, read_or_create_secret
 
-__all__ = ["Gateway", "serve_gateway"]
+__all__ = ["Gateway", "serve_gateway", "token_of"]
 
 logger = logging.getLogger(__name__)
+
+
+def token_of(configuration: Configuration) -> str:
+    """Return the token that clients of the gateway must send.
+
+    Raises:
+        ConfigurationError: If the configured token is short enough to be guessed.
+        AuthenticationError: If the cluster's secret cannot be read.
+    """
+    token = configuration.get(options.GATEWAY_TOKEN)
+    if token is None:
+        return gateway_token(read_or_create_secret(secret_file(configuration)))
+    if len(token) < SECRET_BYTES_MIN:
+        raise ConfigurationError(
+            f"{options.GATEWAY_TOKEN.key} must have at least {SECRET_BYTES_MIN} characters",
+            hint="generate one with `openssl rand -hex 32`",
+        )
+    return token
 
 
 async def serve_gateway(
@@ -47,7 +66,9 @@ async def serve_gateway(
         listeners = [sockets.enter_context(one) for one in rest_sockets(configuration)]
         secret = read_or_create_secret(secret_file(configuration))
         app = partial(create_gateway_app, gateway, configuration)
-        servers = rest_servers(app, configuration, secret, listeners, sockets)
+        servers = rest_servers(
+            app, configuration, secret, listeners, sockets, token=token_of(configuration)
+        )
         for server in servers.both:
             server.start()
         logger.info("SQL gateway is up rest=%s", servers.url)

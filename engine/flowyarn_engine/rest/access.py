@@ -21,11 +21,13 @@ server by a name that was made up for it (`page_host`): nobody else has left any
 from __future__ import annotations
 
 import asyncio
+import base64
 import enum
 import hmac
 import os
 import socket
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 from starlette.datastructures import Headers
@@ -37,7 +39,16 @@ from flowyarn_engine.rest.peer import is_owner, peer_user
 from flowyarn_engine.rest.requests import RestError
 from flowyarn_engine.rpc.auth import page_token, view_token
 
-__all__ = ["CONNECTION", "Access", "Door", "Endpoint", "may_act", "peer_user", "taker_of"]
+__all__ = [
+    "CONNECTION",
+    "REFUSAL",
+    "Access",
+    "Door",
+    "Endpoint",
+    "may_act",
+    "peer_user",
+    "taker_of",
+]
 
 Endpoint = Callable[[Request], Awaitable[Response]]
 
@@ -45,6 +56,11 @@ Endpoint = Callable[[Request], Awaitable[Response]]
 CONNECTION: Final = "connection"
 #: The key in the ASGI `state` under which a door stores itself.
 _DOOR: Final = "door"
+#: The default message for an unauthenticated client.
+REFUSAL: Final = (
+    "This is for the cluster's owner. `flow web` prints an address for a browser, "
+    "with what else proves it (`Authorization: Bearer ...`)."
+)
 
 
 class Access(enum.IntEnum):
@@ -64,10 +80,17 @@ class Door:
         for_all: ask for it with everything.
         view_logs: whether who may only look sees logs, too.
         page_host: the name by which a browser of the owner's calls this server.
+        refusal: The message for an unauthenticated client.
     """
 
     def __init__(
-        self, token: str | None, *, for_all: bool, view_logs: bool = False, page_host: str = ""
+        self,
+        token: str | None,
+        *,
+        for_all: bool,
+        view_logs: bool = False,
+        page_host: str = "",
+        refusal: str = REFUSAL,
     ) -> None:
         self._tokens = (
             {}
@@ -80,6 +103,7 @@ class Door:
             }
         )
         self._for_all = for_all
+        self._refusal = refusal
         self._page_host = page_host
 
     def guarded(self, endpoint: Endpoint, access: Access) -> Endpoint:
@@ -87,11 +111,7 @@ class Door:
 
         async def checked(request: Request) -> Response:
             if not await self.admits(request, access):
-                raise RestError(
-                    401,
-                    "This is for the cluster's owner. `flow web` prints an address for a browser, "
-                    "with what else proves it (`Authorization: Bearer ...`).",
-                )
+                raise RestError(401, self._refusal)
             request.scope.setdefault("state", {})[_DOOR] = self
             return await endpoint(request)
 
@@ -101,12 +121,10 @@ class Door:
         """Whether who sent a request may use routes of a kind."""
         if not self._tokens or (access is Access.READ and not self._for_all):
             return True
-        scheme, _, given = request.headers.get("authorization", "").partition(" ")
-        if scheme.lower() == "bearer":
-            proof = given.strip().encode()
-            for token, proved in self._tokens.items():
-                if hmac.compare_digest(proof, token.encode()):
-                    return proved >= access
+        credential = _credential(request.headers)
+        for token, proved in self._tokens.items():
+            if hmac.compare_digest(credential, token.encode()):
+                return proved >= access
         if access is Access.TOKEN or self._for_all:
             return False
         host = host_of(request.headers.get("host", ""))
@@ -131,6 +149,15 @@ async def taker_of(request: Request) -> str:
     if user is not None:
         return f"user {user}"
     return f"a client at {request.client.host}" if request.client else "somebody with a token"
+
+
+def _credential(headers: Headers) -> bytes:
+    """Return the bearer token, or the password for clients that only have basic authentication."""
+    scheme, _, value = headers.get("authorization", "").partition(" ")
+    if scheme.lower() == "basic":
+        with suppress(ValueError):
+            return base64.b64decode(value).partition(b":")[2]
+    return value.strip().encode() if scheme.lower() == "bearer" else b""
 
 
 def _is_browser(headers: Headers) -> bool:

@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 
 _IPV4, _IPV6 = "/proc/net/tcp", "/proc/net/tcp6"
 _ESTABLISHED, _LISTENS = "01", "0A"
+_UNIX, _UNIX_CONNECTED = "/proc/net/unix", "03"
 #: The prefix of IPv4 addresses in the table of IPv6 sockets, where those of Java appear:
 #: ::ffff:0:0/96.
 _MAPPED: Final = "0" * 16 + f"{int.from_bytes(bytes.fromhex('0000ffff'), sys.byteorder):08X}"
@@ -51,12 +52,40 @@ def is_owner(connection: socket.socket | TransportSocket) -> bool:
         return True
     sockets = [*_table(_IPV4), *_table(_IPV6)]
     ports = {_port(one.local) for one in sockets if one.state == _LISTENS}
-    accepted = {
-        one.inode for one in sockets if one.state == _ESTABLISHED and _port(one.local) in ports
-    }
+    # A client can half-close its connection to a proxy, so every state counts.
+    accepted = {one.inode for one in sockets if one.state != _LISTENS and _port(one.local) in ports}
+    accepted.update(_accepted_unix_sockets())
+    listening = {one.inode for one in sockets if one.state == _LISTENS}
+    known = {one.inode for one in sockets}
     return all(
-        accepted.isdisjoint(held) and _name(pid) not in _TUNNELS for pid, held in holders.items()
+        accepted.isdisjoint(held)
+        and _name(pid) not in _TUNNELS
+        and (listening.isdisjoint(held) or not _has_reset_connection(pid, known))
+        for pid, held in holders.items()
     )
+
+
+def _accepted_unix_sockets() -> Iterator[str]:
+    """Yield the inodes of connected Unix sockets that have an address, as accepted ones do."""
+    with suppress(FileNotFoundError):
+        for line in Path(_UNIX).read_text(errors="replace").splitlines()[1:]:
+            fields = line.split()
+            if len(fields) > 7 and fields[5] == _UNIX_CONNECTED:
+                yield fields[6]
+
+
+def _has_reset_connection(pid: int, known: set[str]) -> bool:
+    """Return whether a process has a TCP socket that a reset has removed from the tables."""
+    with suppress(OSError):
+        for descriptor in os.scandir(f"/proc/{pid}/fd"):
+            with suppress(OSError):
+                target = os.readlink(descriptor.path)
+                is_unknown = target.startswith("socket:[") and target[8:-1] not in known
+                if is_unknown and os.getxattr(descriptor, "system.sockprotoname").startswith(
+                    b"TCP"
+                ):
+                    return True
+    return False
 
 
 def peer_user(connection: socket.socket | TransportSocket) -> int | None:

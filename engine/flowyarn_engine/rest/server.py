@@ -28,7 +28,7 @@ from flowyarn.config import options
 from flowyarn.errors import FlowyarnError, JobNotFoundError
 from flowyarn.system.addresses import is_loopback
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.rest.access import Access, Door, Endpoint
+from flowyarn_engine.rest.access import REFUSAL, Access, Door, Endpoint
 from flowyarn_engine.rest.cluster_handlers import ClusterHandlers
 from flowyarn_engine.rest.handlers import JobHandlers
 from flowyarn_engine.rest.operation_handlers import OperationHandlers
@@ -237,6 +237,7 @@ def guarded_application(
     page_host: str,
     prefixes: Sequence[str] = ("", "/v1"),
     pages: WebPage | None = None,
+    refusal: str = REFUSAL,
 ) -> Starlette:
     """An application that clients reach directly, and that asks who they are.
 
@@ -246,6 +247,7 @@ def guarded_application(
         token, token_for_all, page_host: see `create_app`.
         prefixes: each route is served below each of them.
         pages: what browsers see; None: nothing.
+        refusal: The message for an unauthenticated client.
     """
     bind_address = configuration.get(options.REST_BIND_ADDRESS)
     guard = Middleware(Guard, bind_address=bind_address, names=_own_names(configuration))
@@ -254,6 +256,7 @@ def guarded_application(
         for_all=not is_loopback(bind_address) if token_for_all is None else token_for_all,
         view_logs=configuration.get(options.REST_VIEW_LOGS),
         page_host=page_host,
+        refusal=refusal,
     )
     return _application(served, door, [Middleware(SafeHeaders), guard], prefixes, pages)
 

@@ -1,7 +1,7 @@
 """Flink's SQL Gateway REST API: sessions, statements, results by page.
 
-Flink's JDBC driver, its SQL client and dbt-flink-adapter speak it. Everything but the version is
-for the owner: a statement runs as he.
+Flink's JDBC driver, its SQL client and dbt-flink-adapter speak it. Statements run as the gateway's
+user, so everything except the version requires the gateway's own token, even on loopback.
 """
 
 from __future__ import annotations
@@ -26,6 +26,10 @@ VERSIONS: Final = ("V1", "V2", "V3")
 #: The largest body of a request (bytes): tools write statements that no person would, with lists of
 #: values in them.
 STATEMENT_BYTES_MAX: Final = 16 << 20
+_REFUSAL: Final = (
+    "The SQL gateway requires its token, which `flow sql-gateway token` prints. Send it as "
+    "`Authorization: Bearer TOKEN`, or as the password of HTTP basic authentication."
+)
 
 
 class Gateway(Protocol):
@@ -104,6 +108,7 @@ def create_gateway_app(
         token=token,
         token_for_all=token_for_all,
         page_host=page_host,
+        refusal=_REFUSAL,
         prefixes=("", *(f"/{one.lower()}" for one in VERSIONS)),
     )
 
@@ -111,22 +116,22 @@ def create_gateway_app(
 def _routes(h: _Handlers) -> list[Served]:
     session = "/sessions/{session}"
     operation = f"{session}/operations/{{operation}}"
-    owner = Access.OWNER
+    access = Access.TOKEN
     return [
         Served("GET", "/info", h.info),
         Served("GET", "/api_versions", h.versions),
-        Served("POST", "/sessions", h.open, owner),
-        Served("GET", session, h.properties, owner),
-        Served("DELETE", session, h.close, owner),
-        Served("POST", f"{session}/heartbeat", h.heartbeat, owner),
-        Served("POST", f"{session}/configure-session", h.configure, owner),
-        Served("POST", f"{session}/statements", h.execute, owner),
-        Served("GET", f"{session}/complete-statement", h.complete, owner),
-        Served("POST", f"{session}/complete-statement", h.complete, owner),
-        Served("GET", f"{operation}/status", h.status, owner),
-        Served("POST", f"{operation}/cancel", h.cancel, owner),
-        Served("DELETE", f"{operation}/close", h.close_operation, owner),
-        Served("GET", f"{operation}/result/{{number:index}}", h.result, owner),
+        Served("POST", "/sessions", h.open, access),
+        Served("GET", session, h.properties, access),
+        Served("DELETE", session, h.close, access),
+        Served("POST", f"{session}/heartbeat", h.heartbeat, access),
+        Served("POST", f"{session}/configure-session", h.configure, access),
+        Served("POST", f"{session}/statements", h.execute, access),
+        Served("GET", f"{session}/complete-statement", h.complete, access),
+        Served("POST", f"{session}/complete-statement", h.complete, access),
+        Served("GET", f"{operation}/status", h.status, access),
+        Served("POST", f"{operation}/cancel", h.cancel, access),
+        Served("DELETE", f"{operation}/close", h.close_operation, access),
+        Served("GET", f"{operation}/result/{{number:index}}", h.result, access),
     ]
 
 

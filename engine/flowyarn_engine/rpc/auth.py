@@ -152,6 +152,11 @@ def rest_token(secret: bytes) -> str:
     return hmac.new(secret, b"flowyarn rest token", hashlib.sha256).hexdigest()
 
 
+def gateway_token(secret: bytes) -> str:
+    """Return the default token of the SQL gateway, which no token of the cluster can replace."""
+    return hmac.new(secret, b"flowyarn sql gateway token", hashlib.sha256).hexdigest()
+
+
 def page_token(token: str, host: str = "") -> str:
     """What a browser of the owner's has, made of the token for everything.
 

@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from flowyarn.common.job_client import JobClient
 from flowyarn.common.types import Row
+from flowyarn.config.check import without_secrets
 from flowyarn.deployment.sql_gateway.values import TEXT
 from flowyarn.errors import FlowyarnError, SqlError
 from flowyarn.records.data_types import RowField
@@ -160,6 +161,9 @@ class Operation:
         except Exception as raised:  # user's code may raise anything; the client gets the error
             logger.exception("a statement failed")
             error = SqlError(f"the statement failed: {type(raised).__name__}: {raised}")
+        if error is not None:  # it may quote a URL or a line of the statement
+            error.message = without_secrets(error.message)
+            error.detail = error.detail and without_secrets(error.detail)
         with self._changed:
             if error is not None and not self._is_ended:
                 self._status, self._error = ERROR, error

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from flowyarn.client.rest_client import RestClient
 from flowyarn.config import options
-from flowyarn.config.check import check, find
+from flowyarn.config.check import check, find, hide_secrets
 from flowyarn.deployment.sql_gateway.operations import CANCELED, CLOSED, Operation, Page
 from flowyarn.deployment.sql_gateway.values import columns, rows_as
 from flowyarn.deployment.sql_jobs import show_jobs, stop_job
@@ -41,7 +41,7 @@ class SqlSession:
 
     def __init__(self, properties: Mapping[str, str], cluster: Callable[[], RestClient]) -> None:
         self._environment = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
-        self._statements = Statements(self._environment)
+        self._statements = Statements(self._environment, shows_secrets=False)
         self._configuration = self._environment.get_config().get_configuration()
         self._cluster = cluster
         self._lock = threading.Lock()
@@ -185,7 +185,7 @@ class SqlSessions(Gateway):
         self._session(handle)
 
     def properties(self, handle: str) -> dict[str, str]:
-        return self._session(handle).properties
+        return hide_secrets(self._session(handle).properties)
 
     def configure(self, handle: str, statement: str) -> None:
         session, operation = self._session(handle), str(uuid.uuid4())

@@ -16,11 +16,13 @@ from flowyarn.cli.options import (
     ClusterOptions,
     FlowCommand,
     ProgramOptions,
+    allow_option,
     cluster_options,
 )
 from flowyarn.cli.upgrades import build_submission, refuse_clusters_of_one_job, timeout_option
 from flowyarn.cli.yarn_options import YarnOptions, application_options
-from flowyarn.errors import FlowyarnError
+from flowyarn.errors import FlowyarnError, UsageError
+from flowyarn.system.read_only import EVERYTHING, with_absolute_paths
 
 if TYPE_CHECKING:
     from flowyarn.deployment.applied_jobs.changes import Change, Wanted
@@ -30,7 +32,7 @@ if TYPE_CHECKING:
 
 @click.command("apply", cls=FlowCommand)
 @click.argument("folder", type=click.Path(exists=True, path_type=Path))
-@click.option("--dry-run", is_flag=True, help="Show what would be done, and do nothing.")
+@click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
 @click.option(
     "--rehearse",
     is_flag=True,
@@ -41,6 +43,7 @@ if TYPE_CHECKING:
     is_flag=True,
     help="Stop jobs that are not in the folder any more, with a savepoint.",
 )
+@allow_option
 @timeout_option
 @cluster_options
 @application_options
@@ -49,6 +52,7 @@ def apply(
     dry_run: bool,
     rehearse: bool,
     prune: bool,
+    allowed: tuple[str, ...],
     timeout_s: int,
     cluster: ClusterOptions,
     yarn: YarnOptions,
@@ -66,6 +70,9 @@ def apply(
     from flowyarn.system.error_text import describe as describe_error
     from flowyarn.system.standard_streams import say
 
+    if allowed and not (dry_run or rehearse):
+        raise UsageError("--allow needs --dry-run or --rehearse")
+    allowed = with_absolute_paths(allowed)  # programs run in the manifest's directory
     manifest = read_manifest(folder)
     if not (cluster.target or cluster.jobmanager or cluster.executor or yarn.application_id):
         cluster = replace(cluster, target=manifest.target)
@@ -76,7 +83,9 @@ def apply(
     rest = cluster_client(cluster, yarn)
     upgrades = Upgrades(rest, timeout_s=timeout_s, say=click.echo)
     with contextlib.chdir(manifest.folder), tempfile.TemporaryDirectory() as scratch:
-        built = _build_all(manifest, cluster, yarn, Path(scratch))
+        # The comparison never executes DDL, so the tables of unchanged jobs are left alone.
+        exempt = allowed if dry_run or rehearse else (EVERYTHING,)
+        built = _build_all(manifest, manifest.jobs, cluster, yarn, Path(scratch, "plan"), exempt)
         found = list(found_jobs(rest, manifest.name))
         changes = decide([wanted for wanted, _ in built.values()], found, prune=prune)
         click.echo("\n".join(describe(changes)))
@@ -84,7 +93,10 @@ def apply(
             return 0
         if rehearse:
             specs = {name: wanted.spec for name, (wanted, _) in built.items()}
-            return _rehearse(changes, specs, cluster, yarn)
+            return _rehearse(changes, specs, cluster, yarn, allowed)
+        names = {change.name for change in changes if change.action is not Action.KEEP}
+        changed = [spec for spec in manifest.jobs if spec.name in names]
+        built = _build_all(manifest, changed, cluster, yarn, Path(scratch, "run"), None)
         failed = 0
         for change in changes:
             if change.action is Action.KEEP:
@@ -99,23 +111,35 @@ def apply(
 
 
 def _build_all(
-    manifest: Manifest, cluster: ClusterOptions, yarn: YarnOptions, scratch: Path
+    manifest: Manifest,
+    specs: Sequence[JobSpec],
+    cluster: ClusterOptions,
+    yarn: YarnOptions,
+    scratch: Path,
+    allowed: Sequence[str] | None,
 ) -> dict[str, tuple[Wanted, Submission]]:
-    """Every job of the folder, built by its program; nothing is changed if one cannot be."""
+    """Run the programs to build their jobs, in read-only mode unless `allowed` is None."""
+    scratch.mkdir()
     built = {}
-    for number, spec in enumerate(manifest.jobs):
+    for number, spec in enumerate(specs):
+        path = scratch / f"{number}.zip"
         try:
-            built[spec.name] = _build(manifest, spec, cluster, yarn, scratch / f"{number}.zip")
+            built[spec.name] = _build(manifest, spec, cluster, yarn, path, allowed)
         except FlowyarnError as error:
-            error.message = f"{spec.name}: {error.message}; nothing was changed"
+            outcome = "no job was changed" if allowed is None else "nothing was changed"
+            error.message = f"{spec.name}: {error.message}; {outcome}"
             raise
     return built
 
 
 def _build(
-    manifest: Manifest, spec: JobSpec, cluster: ClusterOptions, yarn: YarnOptions, path: Path
+    manifest: Manifest,
+    spec: JobSpec,
+    cluster: ClusterOptions,
+    yarn: YarnOptions,
+    path: Path,
+    allowed: Sequence[str] | None,
 ) -> tuple[Wanted, Submission]:
-    """Run a program for its job alone."""
     import msgspec
 
     from flowyarn.deployment.applied_jobs.changes import Wanted
@@ -127,7 +151,7 @@ def _build(
     spec = msgspec.structs.replace(spec, configuration=configuration)
     options = {"pipeline.name": spec.name, **configuration}
     cluster = replace(cluster, properties=options)
-    submission = build_submission(_program_of(spec), cluster, yarn, path)
+    submission = build_submission(_program_of(spec), cluster, yarn, path, allowed)
     version = version_of(spec, Path(os.curdir), submission.graph)
     mark(submission.graph, manifest.name, spec, version)
     submission.graph.allow_non_restored_state = spec.allow_non_restored_state
@@ -158,6 +182,7 @@ def _rehearse(
     specs: Mapping[str, JobSpec],
     cluster: ClusterOptions,
     yarn: YarnOptions,
+    allowed: Sequence[str],
 ) -> int:
     """Try the changed jobs out beside those that run; 1 if rows of any differ, else 0."""
     from flowyarn.cli.rehearse import rehearse_program
@@ -170,7 +195,9 @@ def _rehearse(
             click.echo(f"\n{change.name}:")
             spec = specs[change.name]
             options = replace(cluster, properties=spec.configuration)
-            differ |= rehearse_program(_program_of(spec), options, yarn, change.job.job_id)
+            differ |= rehearse_program(
+                _program_of(spec), options, yarn, change.job.job_id, allowed=allowed
+            )
     return differ
 
 

@@ -19,16 +19,19 @@ from flowyarn.cli.options import (
     ClusterOptions,
     FlowCommand,
     ProgramOptions,
+    allow_option,
     cluster_options,
     program_options,
 )
 from flowyarn.cli.yarn_options import YarnOptions, run_options
 from flowyarn.errors import FlowyarnError, UsageError
+from flowyarn.system.read_only import read_only_environment
 from flowyarn.system.text import printable
 
 #: Environment variables by which the child process gets its task; see
 #: `flowyarn/deployment/debugger.py`.
 CALL_VARIABLE, ALONE_VARIABLE = "FLOWYARN_FAILED_CALL", "FLOWYARN_CALL_ALONE"
+TRUSTED_VARIABLE = "FLOWYARN_CALL_TRUSTED"
 #: The same for `flowyarn/testing/debugging.py`: the port where an editor is waited for.
 LISTEN_VARIABLE = "FLOWYARN_DEBUG_LISTEN"
 RESULT_SUFFIX = ".result"
@@ -38,13 +41,12 @@ _NEEDS = {
     "--operator": ("--record",),
     **dict.fromkeys(("--record", "--key", "--timestamp", "--input"), ("--operator",)),
     "--since": ("--operator", "--replay"),
-    "--allow": ("--replay",),
 }
 #: Options -> those that would have no meaning beside them.
 _EXCLUDES = {
     "--operator": ("--replay", "--case", "--list", "--number", "--keep", "--test", "--mask"),
     "--replay": ("--case", "--list", "--number"),
-    "--list": ("--number", "--keep", "--test", "--mask", "--listen"),
+    "--list": ("--number", "--keep", "--test", "--mask", "--listen", "--allow"),
     "--keep": ("--test", "--listen"),
 }
 
@@ -90,7 +92,7 @@ class _DebugCommand(FlowCommand):
     "masked",
     metavar="FIELD",
     multiple=True,
-    help="Put other values into that field; may be given several times.",
+    help="Replace the value of this field wherever it occurs. Can be repeated.",
 )
 @click.option(
     "--replay",
@@ -98,13 +100,7 @@ class _DebugCommand(FlowCommand):
     is_flag=True,
     help="Run JOB from its last checkpoint, muted, until a function fails.",
 )
-@click.option(
-    "--allow",
-    "allowed",
-    metavar="HOST",
-    multiple=True,
-    help="With --replay: let functions reach that host, or run that program.",
-)
+@allow_option
 @click.option(
     "--operator",
     metavar="NAME",
@@ -173,6 +169,7 @@ def debug(
     """
     from flowyarn.client.failed_calls import calls_of
     from flowyarn.records.failed_call import FailedCall
+    from flowyarn.records.literals import read_literals
 
     _check_options(click.get_current_context())
     if job is not None and Path(job).is_file():
@@ -195,7 +192,7 @@ def debug(
                 said = {"operator": operator, "record": record, "key": key}
                 more = {"timestamp_ms": timestamp_ms, "input_index": input_number - 1}
                 _write(path, debugged.own_record(since, **said, **more))
-                return _call(path, version, cluster, yarn) or int(not given.exists())
+                return _call(path, version, cluster, yarn, allowed) or int(not given.exists())
             if (folder := debugged.replay(version, since, allowed)) is None:
                 if keep or test:
                     raise FlowyarnError(
@@ -214,7 +211,7 @@ def debug(
         if number > len(calls):
             raise UsageError(f"the job has {len(calls)} calls", hint="--list shows them")
         call = FailedCall.of_file(calls[number - 1])
-        call = call.masked(masked) if masked else call
+        original, call = call, call.masked(masked) if masked else call
         if keep is not None:
             _write(Path(keep), call.text + "\n")
             click.echo(f"The call is in {keep}: flow debug --case {keep} PROGRAM makes it again.")
@@ -222,11 +219,17 @@ def debug(
         for line in call.describe():
             click.echo(printable(line))
         _write(path, call.text)
-        code = _call(path, _version(program, folder), cluster, yarn, alone=result is not None)
+        if case is None:
+            os.environ[TRUSTED_VARIABLE] = "1"
+        version = _version(program, folder)
+        code = _call(path, version, cluster, yarn, allowed, alone=result is not None)
         if result is not None and given.exists():
             shutil.copyfile(given, result)
         if test is not None:
-            _write_test(Path(test), call, program, given.read_text() if given.exists() else None)
+            output = given.read_text() if given.exists() else None
+            # The function may have found a masked value elsewhere, such as in a lookup table.
+            original.check_masked(masked, [read_literals(output or "None"), program.arguments])
+            _write_test(Path(test), call, program, output)
     return code
 
 
@@ -295,6 +298,7 @@ def _call(
     version: ProgramOptions | Path,
     cluster: ClusterOptions,
     yarn: YarnOptions,
+    allowed: tuple[str, ...],
     *,
     alone: bool = False,
 ) -> int:
@@ -302,6 +306,7 @@ def _call(
 
     Args:
         version: the program as it is now, or the folder of the deployed one.
+        allowed: The targets that are exempt from read-only mode.
         alone: nobody is there to debug it.
     """
     from flowyarn.cli.launch import launch
@@ -309,12 +314,14 @@ def _call(
     sys.stdout.flush()
     if isinstance(version, Path):
         command = [sys.executable, "-P", "-m", "flowyarn.deployment.debugger"]
-        return subprocess.run([*command, str(path), str(version)], check=False).returncode
+        environment = {**os.environ, **read_only_environment(allowed)}
+        command += [str(path), str(version)]
+        return subprocess.run(command, env=environment, check=False).returncode
     os.environ[CALL_VARIABLE] = str(path)
     if alone:
         os.environ[ALONE_VARIABLE] = "1"
     local = replace(cluster, target="local", jobmanager=None)
-    return launch(version, local, yarn, plan_only="text")
+    return launch(version, local, yarn, plan_only="text", allowed=allowed)
 
 
 def _write_test(path: Path, call: FailedCall, program: ProgramOptions, given: str | None) -> None:
@@ -336,6 +343,8 @@ def _write(path: Path, text: str) -> None:
     """
     try:
         with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
+            if path.is_file():
+                os.fchmod(file.fileno(), 0o600)  # the file may have existed with other permissions
             file.write(text)
     except OSError as error:
         raise FlowyarnError(f"{path} cannot be written: {error.strerror}") from error

@@ -12,11 +12,13 @@ from flowyarn.cli.options import (
     ClusterOptions,
     FlowCommand,
     ProgramOptions,
+    allow_option,
     cluster_options,
     json_option,
     program_options,
 )
 from flowyarn.cli.yarn_options import YarnOptions, run_options
+from flowyarn.errors import UsageError
 from flowyarn.system.ids import begins_id
 
 if TYPE_CHECKING:
@@ -48,20 +50,31 @@ class _InfoCommand(FlowCommand):
 @click.command("info", cls=_InfoCommand, context_settings={"allow_interspersed_args": False})
 @program_options
 @json_option
+@allow_option
 @cluster_options
 @run_options
-def info(program: ProgramOptions, cluster: ClusterOptions, yarn: YarnOptions, as_json: bool) -> int:
+def info(
+    program: ProgramOptions,
+    cluster: ClusterOptions,
+    yarn: YarnOptions,
+    as_json: bool,
+    allowed: tuple[str, ...],
+) -> int:
     """Shows the plan of a program's job: drawn, and as JSON.
+
+    The program runs in read-only mode, so it does not change catalogs or other systems.
 
     With the id of a job, or its beginning, in place of a program: how that job is, what is wrong
     with it, its last errors.
     """
     named = program.program
     if named is not None and _is_job(named):
+        if allowed:
+            raise UsageError("--allow applies to a program, not to a job ID")
         from flowyarn.cli.job_info import show_job
 
         show_job(named, cluster, yarn, as_json=as_json)
         return 0
     from flowyarn.cli.launch import launch
 
-    return launch(program, cluster, yarn, plan_only="json" if as_json else "text")
+    return launch(program, cluster, yarn, plan_only="json" if as_json else "text", allowed=allowed)

@@ -20,6 +20,7 @@ from flowyarn.cli.yarn_options import YarnOptions
 from flowyarn.client.program import Program, check_interpreter, find_program, run_program
 from flowyarn.client.requirements import install_requirements
 from flowyarn.errors import ProgramError, UsageError
+from flowyarn.system.read_only import read_only_environment
 
 #: The prefix of a program's path that exists where the cluster runs it, as in Flink.
 IN_IMAGE = "local://"
@@ -34,6 +35,7 @@ def launch(
     plan_only: str | None = None,
     job_file: str | None = None,
     application: bool = False,
+    allowed: Sequence[str] | None = None,
 ) -> int:
     """Run the program that the options name; its exit code.
 
@@ -45,6 +47,8 @@ def launch(
         plan_only: show what it would run, as "text" or "json", and run nothing.
         job_file: write the job there, and run nothing.
         application: main() runs on the cluster, too.
+        allowed: Run the program in read-only mode, with these exempt targets. `plan_only` implies
+            read-only mode.
 
     Raises:
         FlowyarnError: the options or the program are wrong.
@@ -92,12 +96,14 @@ def launch(
     imports = [*files, *installed]
     if application:
         return _run_application(where.name, found, arguments, context_json, imports, configuration)
+    is_read_only = allowed is not None or plan_only is not None
     return run_program(
         found,
         arguments,
         context_json=context_json,
         interpreter=client,
         python_files=imports,
+        environment=read_only_environment(allowed or ()) if is_read_only else None,
         verbose=cluster.verbose,
         plan_only=plan_only,
         job_file=job_file,

@@ -351,6 +351,17 @@ def folder_and_job(folder: str | None, job_id: str | None, purpose: str) -> tupl
     return folder or None, job_id.lower()
 
 
+def allow_option(function: F) -> F:
+    """Add `--allow`, the exemptions from read-only mode, as the parameter `allowed`."""
+    return click.option(
+        "--allow",
+        "allowed",
+        metavar="TARGET",
+        multiple=True,
+        help="Exempt a host, program, path or plug-in from read-only mode. Can be repeated.",
+    )(function)
+
+
 def json_option(function: F) -> F:
     """--json."""
     return click.option("--json", "as_json", is_flag=True, help="Print JSON.")(function)

@@ -17,6 +17,7 @@ from flowyarn.cli.options import (
     ClusterOptions,
     FlowCommand,
     ProgramOptions,
+    allow_option,
     cluster_options,
     program_options,
 )
@@ -67,13 +68,7 @@ class _RehearseCommand(FlowCommand):
 @click.option(
     "--by", metavar="FIELDS", default="", help="The fields that say what a row is about: shop,day."
 )
-@click.option(
-    "--allow",
-    "allowed",
-    metavar="HOST",
-    multiple=True,
-    help="Let functions reach that host, or run that program; may be given several times.",
-)
+@allow_option
 @click.option("--keep", metavar="DIR", help="Keep the rows of both versions there, a file a sink.")
 @click.option(
     "--on-cluster",

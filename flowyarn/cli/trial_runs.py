@@ -33,8 +33,9 @@ from flowyarn.common.job_execution_result import JobExecutionResult
 from flowyarn.config.options import CLIENT_HEARTBEAT_INTERVAL
 from flowyarn.connectors.files.filesystems import join
 from flowyarn.deployment.trial import ROWS_SUFFIX, TRIAL_VARIABLE, Trial
-from flowyarn.errors import ClusterUnreachableError, FlowyarnError, JobFailedError, ProgramError
+from flowyarn.errors import ClusterUnreachableError, FlowyarnError, JobFailedError, ReadOnlyError
 from flowyarn.system.ids import random_id
+from flowyarn.system.read_only import allow_hint
 from flowyarn.system.text import printable
 from flowyarn_engine.entrypoint.job_state import SharedFolder
 from flowyarn_engine.graph.job_file import read_job
@@ -137,7 +138,7 @@ class Trials:
                 code = subprocess.run(child, stdin=subprocess.DEVNULL, check=False).returncode
             else:
                 local = replace(self.cluster, target="local", jobmanager=None)
-                code = launch(version, local, self.yarn, plan_only="text")
+                code = launch(version, local, self.yarn, plan_only="text", allowed=self.allowed)
         return log.read_text(errors="replace").strip() if code else None
 
     def _on_cluster(self, version: Version, trial: Trial, folder: Path) -> str | None:
@@ -148,7 +149,7 @@ class Trials:
         ):
             real, changed = Path(temporary, "real.zip"), Path(temporary, "changed.zip")
             if not isinstance(version, Path):
-                build_submission(version, self.cluster, self.yarn, real)
+                build_submission(version, self.cluster, self.yarn, real, self.allowed)
                 version = unpack(real.read_bytes(), Path(temporary, "program"))
             trial = msgspec.structs.replace(trial, folder=shared.path, job_file=str(changed))
             failure = self._in_child(version, trial, folder)
@@ -217,13 +218,9 @@ def _report_refusals(notes: Sequence[Notes]) -> None:
     """
     refused = {text: target for one in notes for text, target in one.refused.items()}
     if refused:
-        allow = " ".join(f"--allow {target}" for target in dict.fromkeys(refused.values()))
         first, *others = refused
-        raise ProgramError(
-            first,
-            detail="\n".join([*others, "the job is only tried out"]),
-            hint=f"{allow} lets it; or leave it out where {REHEARSAL_VARIABLE} is set",
-        )
+        hint = allow_hint(list(refused.values()))
+        raise ReadOnlyError(first, detail="\n".join(others) or None, hint=hint)
 
 
 def _join_rows(folder: Path) -> None:

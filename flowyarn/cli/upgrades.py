@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -51,12 +51,17 @@ def refuse_clusters_of_one_job(cluster: ClusterOptions, yarn: YarnOptions, comma
 
 
 def build_submission(
-    program: ProgramOptions, cluster: ClusterOptions, yarn: YarnOptions, path: Path
+    program: ProgramOptions,
+    cluster: ClusterOptions,
+    yarn: YarnOptions,
+    path: Path,
+    allowed: Sequence[str] | None = None,
 ) -> Submission:
     """Run a program for its job alone.
 
     Args:
         path: a file that is written on the way.
+        allowed: The targets that are exempt from read-only mode. None turns the mode off.
 
     Raises:
         ProgramError: the program has given none.
@@ -66,7 +71,7 @@ def build_submission(
     from flowyarn_engine.graph.job_file import read_job
 
     cluster = replace(cluster, properties={**cluster.properties, **DETACHED})
-    code = launch(program, cluster, yarn, job_file=str(path))
+    code = launch(program, cluster, yarn, job_file=str(path), allowed=allowed)
     if code or not path.exists():
         raise ProgramError("the program has given no job", detail="its own error stands above")
     return Submission(*read_job(path))

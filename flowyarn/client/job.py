@@ -137,7 +137,7 @@ def _name_checkpoints(graph: JobGraph) -> None:
         StateError: the program lacks classes of its state.
     """
     configuration = Configuration(dict(graph.configuration))
-    for option in (options.CHECKPOINT_DIR, options.SAVEPOINT_DIR):
+    for option in (options.CHECKPOINT_DIR, options.SAVEPOINT_DIR, options.FAILED_RECORDS_DIR):
         folder = configuration.get(option)
         if folder:
             graph.configuration[option.key] = absolute(folder)

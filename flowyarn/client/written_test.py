@@ -9,7 +9,8 @@ from pathlib import Path
 
 from flowyarn.records.failed_call import FailedCall
 
-_TEST = '''"""{operator} failed on this record: {error}"""
+# Values from the call appear only as literals, because a case file is not trusted.
+_TEST = '''"""A regression test for a record on which a function has failed."""
 
 from pathlib import Path
 
@@ -46,10 +47,8 @@ def test_of(
         check = f"assert {run} == {result}  # see that this is what it should give"
     text = call.text.replace("\n", "\n    ")
     return _TEST.format(
-        operator=said["operator"],
-        error=" ".join(said["error"].split()).replace('"', "'").replace("\\", ""),
         call=f"    {text}",
-        name=re.sub(r"\W+", "_", name).strip("_").lower() or "call",
+        name=re.sub(r"\W+", "_", name, flags=re.ASCII).strip("_").lower() or "call",
         program=os.path.relpath(program, path.parent),
         check=check,
     )

@@ -382,6 +382,7 @@ class OperatorBlob(Struct, frozen=True, kw_only=True):
         declared_by: the name of the operator for which it was, if that is another one.
         bounded: of a sink: every source that leads to it ends by itself.
         job_bounded: every source of the job does.
+        job_rewinds: Whether every source of the job stores its position in checkpoints.
         facts: what is known of the spec's functions.
         again: what its function is called with before anything else.
     """
@@ -396,6 +397,7 @@ class OperatorBlob(Struct, frozen=True, kw_only=True):
     declared_by: str = ""
     bounded: bool = True
     job_bounded: bool = True
+    job_rewinds: bool = True
     facts: FunctionFacts = FunctionFacts()
     again: CallsAgain | None = None
 

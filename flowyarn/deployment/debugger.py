@@ -18,6 +18,7 @@ from flowyarn.errors import FlowyarnError
 from flowyarn.records.failed_call import FailedCall
 from flowyarn.records.literals import read_literals
 from flowyarn.system.error_text import describe
+from flowyarn.system.read_only import enter_read_only_mode_if_requested, warn_about_blocked_effects
 from flowyarn.system.standard_streams import say
 from flowyarn.testing.call_again import CallAgain, call_again
 from flowyarn.testing.debugging import call_and_debug
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 CALL_VARIABLE = "FLOWYARN_FAILED_CALL"
 #: The environment variable that is set if nobody will debug the call.
 ALONE_VARIABLE = "FLOWYARN_CALL_ALONE"
+#: The environment variable that is set if the call comes from the job, not from a case file.
+TRUSTED_VARIABLE = "FLOWYARN_CALL_TRUSTED"
 #: The suffix of the file with the result of a function, beside the file of its call.
 RESULT_SUFFIX = ".result"
 
@@ -51,7 +54,8 @@ def debug_call(
     said = read_literals(path.read_text())
     call: CallAgain | OwnRecord
     if "error" in said:  # every failed call has one, so a stranger's case is never a `Given`
-        call = call_again(FailedCall(said), graph, blob, files)
+        may_import = TRUSTED_VARIABLE in os.environ
+        call = call_again(FailedCall(said), graph, blob, files, may_import=may_import)
     else:
         call = OwnRecord(Given(**said), graph, blob, files)
     went_well, result = call_and_debug(call, debugs=ALONE_VARIABLE not in os.environ)
@@ -74,6 +78,7 @@ def debug_pipeline(path: Path, pipeline: Pipeline) -> bool:
 def main() -> int:
     """Call what the first argument names, with the program in the second; the exit code."""
     path, folder = map(Path, sys.argv[1:])
+    enter_read_only_mode_if_requested()
     with tempfile.TemporaryDirectory(prefix="flowyarn-debug-") as work_dir:
         try:
             program = DeployedProgram(folder)
@@ -82,6 +87,8 @@ def main() -> int:
         except FlowyarnError as error:
             say(describe(error, verbose=False))
             return error.exit_code
+        finally:
+            warn_about_blocked_effects()
     return 0
 
 

@@ -18,8 +18,10 @@ from flowyarn.client.program import end_with_parent
 from flowyarn.datastream.context import CONTEXT_VARIABLE, get_context
 from flowyarn.deployment.interrupts import Interrupts
 from flowyarn.deployment.program_run import PlanShown, ProgramRun, start_program
+from flowyarn.deployment.trial import TRIAL_VARIABLE
 from flowyarn.errors import FlowyarnError, JobError, ProgramError
 from flowyarn.system.error_text import describe, place_in_program, program_traceback
+from flowyarn.system.read_only import enter_read_only_mode_if_requested, warn_about_blocked_effects
 from flowyarn.system.standard_streams import say
 from flowyarn.system.termination import Terminated
 from flowyarn.system.uncaught import reader_left
@@ -34,6 +36,7 @@ EXIT_INTERRUPTED = 130
 def main() -> int:
     """Run the program that FLOWYARN_PROGRAM names; the exit code."""
     command = end_with_parent()
+    enter_read_only_mode_if_requested()
     context = get_context()
     os.environ.pop(CONTEXT_VARIABLE, None)
     run = ProgramRun.from_environment(context)
@@ -41,6 +44,7 @@ def main() -> int:
     set_listener(run)
     Interrupts().install()
     per_job = context.target == PER_JOB and run.plan_only is None
+    reported: FlowyarnError | None = None
     try:
         # `run_program` has started this process with SIGINT blocked.
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
@@ -60,6 +64,7 @@ def main() -> int:
             # Even with 0 no job was started: the program may have printed its `--help`.
             return _exit_code(end)
     except FlowyarnError as error:
+        reported = error
         if not isinstance(error, JobError):
             place_in_program(error)
         if not reader_left(error):
@@ -72,6 +77,8 @@ def main() -> int:
         return 1
     finally:
         run.close()
+        if TRIAL_VARIABLE not in os.environ:  # a rehearsal reports them as an error
+            warn_about_blocked_effects(reported)
         if per_job:
             _abandon()
     if not (run.job_ids or run.has_built):

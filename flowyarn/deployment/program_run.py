@@ -18,6 +18,7 @@ from flowyarn.deployment.reported_job import ReportedJobClient
 from flowyarn.errors import FlowyarnError
 from flowyarn.pyflink_names import stand_in_for_pyflink
 from flowyarn.system.own_libraries import load_own_libraries
+from flowyarn.system.read_only import reject_write
 from flowyarn.system.standard_streams import say
 from flowyarn.system.text import printable
 
@@ -118,6 +119,7 @@ class ProgramRun:
                 sys.stdout = sys.__stdout__
             show_plan(pipeline, as_json=self.plan_only == "json")
             raise PlanShown
+        reject_write("run a job in an explicitly local or remote environment")
 
     def submitted(self, job_id: str, *cluster: str) -> None:
         """Say what scripts wait for."""

@@ -19,6 +19,7 @@ from flowyarn.deployment.rehearsed_job import RehearsedJob
 from flowyarn.deployment.trial import Trial
 from flowyarn.errors import FlowyarnError, ProgramError
 from flowyarn.system.error_text import describe
+from flowyarn.system.read_only import enter_read_only_mode
 from flowyarn.system.standard_streams import say
 from flowyarn.testing.deployed_program import DeployedProgram
 from flowyarn_engine.graph.job_file import write_job
@@ -62,6 +63,7 @@ def _rehearse(trial: Trial, graph: JobGraph, load_blob: Callable[[str], bytes]) 
 def main() -> int:
     """Try out the deployed program that the first argument names; the exit code."""
     trial = Trial.of_this_process()  # the program's own variables will replace those of the process
+    enter_read_only_mode(trial.allowed)
     with tempfile.TemporaryDirectory(prefix="flowyarn-rehearsal-") as work_dir:
         try:
             program = DeployedProgram(Path(sys.argv[1]))

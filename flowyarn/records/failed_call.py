@@ -9,24 +9,61 @@ from __future__ import annotations
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from pathlib import Path
 from pprint import pformat
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
-from flowyarn.errors import InputError, UsageError
-from flowyarn.records.literals import read_literals, shown
+import msgspec
+
+from flowyarn.errors import InputError, OutputError, UsageError
+from flowyarn.records.literals import check_literals, read_literals, shown
 from flowyarn.records.mask import Mask
 
-#: Fields that every description of a call has; others are there if they apply.
-_ALWAYS: Final = ("job", "operator", "operator_id", "error", "function", "names", "arguments")
-
 #: Fields with records and state, which may be confidential.
-_DATA: Final = ("arguments", "keywords", "attributes", "key", "state", "broadcast")
+_DATA: Final = (
+    "arguments",
+    "record",
+    "keywords",
+    "attributes",
+    "key",
+    "window",
+    "state",
+    "broadcast",
+    "timers",
+)
 
 #: The width of printed literals.
 _WIDTH: Final = 96
+
+
+class _Schema(msgspec.Struct, forbid_unknown_fields=True):
+    """The fields of a failed call. Values of type `Any` are literals."""
+
+    job: str
+    operator: str
+    operator_id: str
+    error: str
+    function: tuple[str, int]
+    names: list[str]
+    arguments: list[Any]
+    at_ms: Annotated[int, msgspec.Meta(ge=0, le=221_845_392_000_000)] = 0
+    job_id: str = ""
+    subtask: Annotated[int, msgspec.Meta(ge=0, le=1 << 15)] = 0
+    line: tuple[str, int] | None = None
+    keywords: dict[str, Any] = {}
+    changed: list[str] = []
+    attributes: dict[str, Any] = {}
+    time: int = 0
+    watermark: int = 0
+    broadcast: dict[str, Any] = {}
+    record: Any = None
+    key: Any = None
+    window: Any = None
+    state_is_before: bool = False
+    state: list[tuple[str, Any, bool, Any]] = []
+    timers: dict[str, list[tuple[int, Any]]] = {}
 
 
 class FailedCall:
@@ -42,11 +79,10 @@ class FailedCall:
     def __init__(self, text: str | dict[str, Any]) -> None:
         try:
             said = read_literals(text) if isinstance(text, str) else text
-            missing = [name for name in _ALWAYS if name not in said]
-        except (ValueError, TypeError) as error:
+            msgspec.convert(said, _Schema)
+            check_literals(said)
+        except (ValueError, msgspec.ValidationError, RecursionError) as error:
             raise InputError("this is no failed call", detail=str(error)) from error
-        if missing:
-            raise InputError("this is no failed call", detail=f"it has no {missing[0]!r}")
         self.said: dict[str, Any] = said
 
     @classmethod
@@ -95,29 +131,43 @@ class FailedCall:
                 yield f"  timers    {name.rpartition('/')[2]}: {[time for time, _ in timers]}"
 
     def masked(self, fields: tuple[str, ...]) -> FailedCall:
-        """The call with other values in these fields and arguments, wherever they stand.
+        """Return the call with placeholders for these fields and arguments, wherever they occur.
 
         Raises:
-            UsageError: it has no such field.
+            UsageError: If the call has no such field.
+            OutputError: If a masked value would remain in the call.
         """
-        mask, said = Mask(fields), self.said
-        parts: dict[str, Any] = {name: said[name] for name in _DATA if name in said}
-        named = dict(zip(said["names"], said["arguments"], strict=False))
-        masked = mask.put_on({**parts, "arguments": [named]})
-        (named,) = masked["arguments"]
+        mask, said = self._apply(fields)
         if missing := set(fields) - mask.met:
             raise UsageError(f"the call has no field {', '.join(sorted(missing))}")
-        error = mask.put_on_text(said["error"])
-        return FailedCall({**said, **masked, "arguments": list(named.values()), "error": error})
+        for name in (*_DATA, "job", "operator", "error"):
+            _check_clean(mask, said.get(name), f"the call's {name}")
+        return FailedCall(said)
+
+    def check_masked(self, fields: tuple[str, ...], literals: Any) -> None:
+        """Raise `OutputError` if literals contain the value that one of these fields has here."""
+        _check_clean(self._apply(fields)[0], literals, "the function's result or the arguments")
+
+    def _apply(self, fields: tuple[str, ...]) -> tuple[Mask, dict[str, Any]]:
+        mask, said = Mask(fields), self.said
+        parts: dict[str, Any] = {name: said[name] for name in _DATA if name in said}
+        # Arguments beyond the named ones belong to *args.
+        names = [*said["names"], *map(str, range(len(said["arguments"])))]
+        masked = mask.put_on({**parts, "arguments": [{"$Row": said["arguments"], "names": names}]})
+        masked["arguments"] = masked["arguments"][0]["$Row"]
+        # A message can quote a value in any format, or only a part of it.
+        error = f"{said['error'].partition(':')[0]}: (message removed by --mask)"
+        return mask, {**said, **masked, "error": error}
 
     # ----------------------------------------------------------------------------- call it again
 
-    def run(self, program: str | Path, *arguments: str) -> Any:
+    def run(self, program: str | Path, *arguments: str, allow: Sequence[str] = ()) -> Any:
         """Call the function as a program has it now, for tests.
 
         Args:
             program: a file, or what else `flow run` takes.
             arguments: the program's own.
+            allow: The targets that are exempt from read-only mode, as with `--allow`.
 
         Returns:
             What the function gives, as a list where it gives one by one. A Row, or an object of a
@@ -129,7 +179,8 @@ class FailedCall:
         with tempfile.TemporaryDirectory(prefix="flowyarn-call-") as folder:
             case, result = Path(folder, "call"), Path(folder, "result")
             case.write_text(self.text)
-            options = ["--case", str(case), "--result", str(result), str(program), *arguments]
+            options = [f"--allow={target}" for target in allow]
+            options += ["--case", str(case), "--result", str(result), str(program), *arguments]
             done = subprocess.run(
                 [sys.executable, "-P", "-m", "flowyarn.cli.main", "debug", *options],
                 stdin=subprocess.DEVNULL,
@@ -139,3 +190,17 @@ class FailedCall:
             )
             assert result.exists(), f"{done.stdout}{done.stderr}"
             return read_literals(result.read_text())
+
+
+def record_of(call: dict[str, Any]) -> Any:
+    """Return the literal of the record, or of the timer's timestamp, in a dead-letter call."""
+    return call["record"] if "record" in call else call["arguments"][0]
+
+
+def _check_clean(mask: Mask, literals: Any, place: str) -> None:
+    if mask.occurs_in(literals):
+        raise OutputError(
+            f"a masked value also occurs in {place}, where it cannot be replaced",
+            detail="nothing was written",
+            hint="mask the field that contains it too",
+        )

@@ -140,10 +140,16 @@ class _Writer:
     def _object(self, value: Any, depth: int) -> dict[str, Any]:
         """An object of a class that a module has: its attributes, and what its base holds."""
         kind = type(value)
-        attributes = dict(_attributes_of(value))
+        # A generic class stores `__orig_class__` in its instances.
+        attributes = {name: held for name, held in _attributes_of(value) if not name.endswith("__")}
         base = next((base for base in _BASES if isinstance(value, base)), None)
         is_data = attributes or base is not None or hasattr(value, "__dict__")
-        if callable(value) or isinstance(value, Iterator) or not is_data:
+        if (
+            callable(value)
+            or isinstance(value, Iterator)
+            or hasattr(kind, "__del__")
+            or not is_data
+        ):
             return {"$text": short(value)}
         held = self._all(attributes.values(), depth)
         made = {
@@ -160,6 +166,13 @@ class _Writer:
 def is_text(tree: Any) -> bool:
     """Whether only a text was kept of a value."""
     return type(tree) is dict and "$text" in tree
+
+
+def has_text(tree: Any) -> bool:
+    """Return whether any value within literals was reduced to its text."""
+    if type(tree) is dict:
+        return is_text(tree) or any(map(has_text, tree.values()))
+    return type(tree) in (list, tuple) and any(map(has_text, tree))
 
 
 def _plain_columns(value: Any) -> dict[str, Any]:
@@ -209,6 +222,65 @@ def _class_name(kind: type[Any]) -> str:
 # -------------------------------------------------------------------------------------- and back
 
 
+#: Tag -> the types of the keys of a tagged literal. Only the tag and `_REQUIRED_KEYS` must occur.
+_SHAPES: Final[dict[str, dict[str, Any]]] = {
+    **{f"${name}": {f"${name}": str} for name in _TYPES_BY_NAME},
+    **{f"${name}": {f"${name}": list} for name in _OF_ELEMENTS},
+    "$timedelta": {"$timedelta": tuple},
+    "$bytearray": {"$bytearray": bytes},
+    "$text": {"$text": str},
+    "$dict": {"$dict": list},
+    "$Row": {"$Row": list, "names": list, "kind": str},
+    "$object": {"$object": str, "attributes": dict, "holds": object, "default": str},
+    "$part": {"$part": str, "attributes": dict},
+    "$enum": {"$enum": str, "name": str | None},
+    "$numpy": {"$numpy": object, "dtype": str},
+    "$arrow": {"$arrow": str, "as": str},
+}
+_REQUIRED_KEYS: Final = frozenset({"attributes", "name", "dtype", "as"})
+
+
+def check_literals(tree: Any) -> None:
+    """Check that literals from a file have the form that `plain` produces.
+
+    Raises:
+        ValueError: If they do not.
+    """
+    if type(tree) in (list, tuple):
+        for value in tree:
+            check_literals(value)
+    elif type(tree) is dict:
+        if not all(type(key) is str for key in tree):
+            raise ValueError("the keys of a dict must be strings")
+        tag = next(iter(tree), "")
+        if tag.startswith("$"):
+            shape = _SHAPES.get(tag, {})
+            has_types = all(isinstance(value, shape.get(key, ())) for key, value in tree.items())
+            is_complete = _REQUIRED_KEYS & shape.keys() <= tree.keys()
+            has_pairs = tag != "$dict" or has_types and all(map(_is_pair, tree[tag]))
+            if not (has_types and is_complete and has_pairs):
+                raise ValueError(f"invalid {tag} value")
+        check_literals(list(tree.values()))
+    elif type(tree) not in _AS_THEY_ARE and type(tree) is not float:
+        raise ValueError(f"a {type(tree).__name__} is not a valid value")
+
+
+def _is_pair(value: Any) -> bool:
+    return type(value) in (list, tuple) and len(value) == 2
+
+
+def set_attribute(target: Any, name: str, value: Any) -> None:
+    """Restore an attribute, unless that would replace a method or change the object's class.
+
+    Raises:
+        ValueError: If the name is not that of a data attribute.
+    """
+    current = getattr(target, "__dict__", {}).get(name, getattr(type(target), name, None))
+    if name.startswith("__") and name.endswith("__") or callable(current) or callable(value):
+        raise ValueError(f"{name!r} is not a data attribute of {type(target).__name__}")
+    object.__setattr__(target, name, value)
+
+
 def no_class(module: str, name: str) -> Any:
     """Finds no class: for who only reads."""
     raise LookupError(f"{module}.{name} is not to be looked for")
@@ -233,7 +305,7 @@ def shown(tree: Any) -> str:
     """Literals for people: the value, where that needs no class of the program's; cut if long."""
     try:
         return short(restored(tree))
-    except LookupError:
+    except (LookupError, ValueError, TypeError, ArithmeticError):
         return short(tree)
 
 
@@ -246,7 +318,13 @@ class _Reader:
 
     def _class_of(self, name: str) -> Any:
         module, _, path = name.partition(":")
-        return self._find_class(module, path)
+        kind = self._find_class(module, path)
+        # Restoring an object must not arm a finalizer or produce something that can be called.
+        if not isinstance(kind, type) or any(
+            "__del__" in vars(base) or "__call__" in vars(base) for base in kind.__mro__
+        ):
+            raise ValueError(f"{module}.{path} is not a class of data")
+        return kind
 
     def restored(self, tree: Any) -> Any:
         """The value of some literals."""
@@ -272,12 +350,16 @@ class _Reader:
             case "$part":
                 return self._told(self._parts[content], tree)
             case "$enum":
-                return self._class_of(content)[tree["name"]]
+                kind = self._class_of(content)
+                if not issubclass(kind, Enum):
+                    raise ValueError(f"{content} is not an enum")
+                return kind[tree["name"]]
             case "$numpy":
                 return _restored_numpy(content, tree["dtype"])
             case "$arrow":
                 return _restored_arrow(content, tree["as"])
-        assert tag == "$text", tag
+        if tag != "$text":
+            raise ValueError(f"unknown tag {tag!r}")
         return Described(content)
 
     def _row(self, values: list[Any], tree: dict[str, Any]) -> Row:
@@ -305,7 +387,7 @@ class _Reader:
     def _told(self, value: Any, tree: dict[str, Any]) -> Any:
         """An object with the attributes that were kept."""
         for name, held in tree["attributes"].items():
-            object.__setattr__(value, name, self.restored(held))
+            set_attribute(value, name, self.restored(held))
         return value
 
 

@@ -1,71 +1,176 @@
-"""Other values in the place of a customer's: for literals that leave the house."""
+"""Masking of confidential fields in literals (`flowyarn.records.literals`)."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-#: Shorter texts are not masked within an error's text, since they would match everywhere.
-_LENGTH_MIN: Final = 3
+from flowyarn.records.literals import restored
+
+#: A shorter value is replaced only where it is the whole value, since it would match everywhere.
+_WORD_LENGTH_MIN: Final = 3
+#: A shorter value is replaced within a string only where it is a whole word or number.
+_SUBSTRING_LENGTH_MIN: Final = 6
+#: The keys of a tagged literal that describe its type instead of holding data.
+_TYPE_KEYS: Final = ("$object", "$enum", "$part", "names", "kind", "dtype", "default", "as")
+#: The tags whose content is data that any string or list can replace.
+_CONTAINERS: Final = ("$Row", "$dict", "$set", "$frozenset", "$deque", "$text")
 
 
 class Mask:
-    """Puts stand-ins into the fields of literals (`flowyarn.records.literals`).
+    """Replaces the values of named fields, and their other occurrences, with placeholders.
 
-    Texts become "card-1", "card-2", also where the same text stands elsewhere, as a key: what was
-    equal still is. Numbers become 1, 2.
+    Strings become "card-1", "card-2", and numbers become 1, 2. Equal values stay equal.
 
     Args:
-        fields: the names of fields, attributes and arguments.
+        fields: The names of fields, attributes and arguments.
+
+    Attributes:
+        met: The names of the fields that were found.
     """
 
     def __init__(self, fields: Sequence[str]) -> None:
         self._fields = frozenset(fields)
-        self._texts: dict[str, str] = {}
+        self._strings: dict[str, str] = {}
         self._numbers: dict[float, int] = {}
-        #: The names of fields that were found.
+        #: The spellings of masked values in lower case, with their placeholders.
+        self._spellings: dict[str, str] = {}
+        self._pattern = re.compile("(?!)")
         self.met: set[str] = set()
 
     def put_on(self, parts: Mapping[str, Any]) -> dict[str, Any]:
-        """Literals by names, which are no fields, with stand-ins."""
-        masked = {name: self._masked(tree) for name, tree in parts.items()}
-        return {name: self._replaced(tree) for name, tree in masked.items()}
+        """Return named literals with placeholders. The names are not fields."""
+        masked = {name: self._mask_fields(tree) for name, tree in parts.items()}
+        self._compile()
+        return {name: self._replace(tree, is_key=name == "key") for name, tree in masked.items()}
 
     def put_on_text(self, text: str) -> str:
-        """A text for people without what was replaced."""
-        known = {**self._texts, **{str(n): str(other) for n, other in self._numbers.items()}}
-        for value in sorted(known, key=len, reverse=True):
-            if len(value) >= _LENGTH_MIN:
-                text = text.replace(value, known[value])
-        return text
+        """Return a string without the values that `put_on` has masked."""
+        return self._pattern.sub(lambda match: self._spellings.get(match[0].lower(), "*"), text)
 
-    def _masked(self, tree: Any) -> Any:
+    def occurs_in(self, tree: Any) -> bool:
+        """Return whether literals still contain a masked value, in any form that is known."""
+        for value in _scalars(tree, self._fields):
+            text = value.decode("latin-1") if isinstance(value, bytes) else str(value)
+            if value is _MASKED_COLUMN or self.put_on_text(text).lower() != text.lower():
+                return True
+        return False
+
+    def _compile(self) -> None:
+        def pattern(text: str) -> str:
+            if len(text) >= _SUBSTRING_LENGTH_MIN:
+                return re.escape(text)
+            boundary = r"\d" if text.isdecimal() else r"[^\W_]"
+            return rf"(?<!{boundary}){re.escape(text)}(?!{boundary})"
+
+        # Placeholders replace themselves, so a value that is part of one does not count.
+        self._spellings |= {text.lower(): text for text in self._strings.values()}
+        texts = sorted(self._spellings, key=len, reverse=True)
+        patterns = [pattern(text) for text in texts if len(text) >= _WORD_LENGTH_MIN]
+        self._pattern = re.compile("|".join(patterns) or "(?!)", re.IGNORECASE)
+
+    def _mask_fields(self, tree: Any) -> Any:
         if type(tree) in (list, tuple):
-            return type(tree)(map(self._masked, tree))
+            return type(tree)(map(self._mask_fields, tree))
         if type(tree) is not dict:
             return tree
         if "$Row" in tree and "names" in tree:
-            row = dict(zip(tree["names"], tree["$Row"], strict=True))
-            return {**tree, "$Row": list(self._masked(row).values())}
+            values = map(self._mask_field, tree["names"], tree["$Row"])
+            return {**tree, "$Row": list(values)}
+        if "$dict" in tree:
+            pairs = tree["$dict"]
+            return {"$dict": [(self._mask_fields(k), self._mask_field(k, v)) for k, v in pairs]}
+        if _is_tagged(tree):
+            return {key: self._mask_fields(value) for key, value in tree.items()}
+        return {name: self._mask_field(name, value) for name, value in tree.items()}
+
+    def _mask_field(self, name: Any, value: Any) -> Any:
+        if type(name) is not str or name not in self._fields:
+            return self._mask_fields(value)
+        self.met.add(name)
+        if type(value) in (str, int, float):
+            return _Placeholder(self._placeholder(name, value))
+        for scalar in _scalars(value, frozenset(), with_field_names=False):
+            if type(scalar) is bytes:
+                self._placeholder(name, scalar.decode("latin-1"))
+            elif type(scalar) in (str, int, float):
+                self._placeholder(name, scalar)
+        return None if value is None else _Placeholder({"$text": "masked"})
+
+    def _placeholder(self, field: str, value: str | float) -> str | float:
+        placeholder: str | float
+        if isinstance(value, str):
+            placeholder = self._strings.setdefault(value, f"{field}-{len(self._strings) + 1}")
+            spellings = [value, repr(value)[1:-1], ascii(value)[1:-1], value.replace("T", " ")]
+            spellings.append(value.encode(errors="replace").decode("latin-1"))
+        else:
+            placeholder = type(value)(self._numbers.setdefault(value, len(self._numbers) + 1))
+            spellings = [str(value), str(value).removesuffix(".0")]
+        for spelling in spellings:
+            self._spellings.setdefault(spelling.lower(), str(placeholder))
+        return placeholder
+
+    def _replace(self, tree: Any, *, is_key: bool) -> Any:
+        """Replace masked values outside their fields. Small numbers are replaced only in keys."""
+        if isinstance(tree, _Placeholder):
+            return tree.value
+        if type(tree) is str:
+            return self._strings.get(tree) or self.put_on_text(tree)
+        if type(tree) is bytes:
+            return self.put_on_text(tree.decode("latin-1")).encode("latin-1", "replace")
+        if type(tree) in (int, float) and tree in self._numbers:
+            is_distinctive = len(str(tree).removesuffix(".0")) >= _WORD_LENGTH_MIN
+            return type(tree)(self._numbers[tree]) if is_key or is_distinctive else tree
+        if type(tree) in (list, tuple):
+            return type(tree)(self._replace(value, is_key=is_key) for value in tree)
+        if type(tree) is not dict:
+            return tree
+        if not _is_tagged(tree):
+            return {
+                self._replace(key, is_key=False): self._replace(value, is_key=is_key)
+                for key, value in tree.items()
+            }
+        # The content of other tags, such as a date, has a format. `occurs_in` checks it.
+        replaceable = (*_CONTAINERS, "attributes", "holds")
         return {
-            name: self._stand_in(name, value) if name in self._fields else self._masked(value)
-            for name, value in tree.items()
+            key: self._replace(value, is_key=is_key) if key in replaceable else value
+            for key, value in tree.items()
         }
 
-    def _stand_in(self, name: str, value: Any) -> Any:
-        self.met.add(name)
-        if type(value) is str:
-            return self._texts.setdefault(value, f"{name}-{len(self._texts) + 1}")
-        if type(value) in (int, float):
-            return type(value)(self._numbers.setdefault(value, len(self._numbers) + 1))
-        return None if value is None else {"$text": f"{name} is masked"}
 
-    def _replaced(self, tree: Any) -> Any:
-        """The literals with stand-ins wherever else the same texts are."""
-        if type(tree) is str:
-            return self._texts.get(tree, tree)
-        if type(tree) is dict:
-            return {self._texts.get(key, key): self._replaced(tree[key]) for key in tree}
-        if type(tree) in (list, tuple):
-            return type(tree)(map(self._replaced, tree))
-        return tree
+class _Placeholder:
+    """Protects a placeholder from being replaced again."""
+
+    def __init__(self, value: Any) -> None:
+        self.value = value
+
+
+#: Stands for a masked field that is a column of a data frame, where it cannot be replaced.
+_MASKED_COLUMN: Final = object()
+
+
+def _is_tagged(tree: dict[Any, Any]) -> bool:
+    return str(next(iter(tree), "")).startswith("$")
+
+
+def _scalars(tree: Any, fields: frozenset[str], *, with_field_names: bool = True) -> Iterator[Any]:
+    """Yield the strings, bytes and numbers in literals, including those in Arrow data."""
+    if type(tree) is dict and "$arrow" in tree:
+        tree = restored({**tree, "as": "pyarrow.Table"}).to_pydict()
+        names = [value for value in _scalars(tree, frozenset()) if type(value) is str]
+        if not fields.isdisjoint(names):  # a column, a nested field or an index label
+            yield _MASKED_COLUMN
+    if type(tree) is dict:
+        is_tagged = _is_tagged(tree)
+        for key, value in tree.items():
+            # The keys of a mapping are data. Only plain words are taken for field names.
+            if not is_tagged and (with_field_names or not str(key).replace("_", "").isalpha()):
+                yield key
+            if not (is_tagged and key in _TYPE_KEYS):
+                yield from _scalars(value, fields, with_field_names=with_field_names)
+    elif type(tree) in (list, tuple):
+        for value in tree:
+            yield from _scalars(value, fields, with_field_names=with_field_names)
+    elif tree is not None and type(tree) is not bool:
+        yield tree

@@ -8,8 +8,9 @@ import json
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
-from flowyarn.connectors.files.filesystems import write_all, write_anew
+from flowyarn.connectors.files.filesystems import exists, write_all, write_anew
 from flowyarn.errors import UsageError
+from flowyarn.system.read_only import reject_write
 
 if TYPE_CHECKING:
     from flowyarn.state.savepoint_state import SavepointState
@@ -29,6 +30,8 @@ def write(state: SavepointState, path: str) -> None:
         raise UsageError(
             f"{path}: in which format?", hint=f"end it in one of .{', .'.join(_WRITERS)}"
         )
+    if exists(path):
+        reject_write(f"overwrite {path}")
     write_anew(path, lambda file: _WRITERS[ending](state, file))
 
 

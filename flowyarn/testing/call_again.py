@@ -8,13 +8,15 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
 from types import MethodType
 from typing import Any
 
 from flowyarn.datastream.operator_specs import OperatorBlob
-from flowyarn.errors import ProgramError
+from flowyarn.errors import InputError, ProgramError
 from flowyarn.records.failed_call import FailedCall
-from flowyarn.records.literals import NO_PARTS, restored
+from flowyarn.records.literals import NO_PARTS, restored, set_attribute
 from flowyarn.system.clock import ManualClock
 from flowyarn.system.cloudpickle_io import loads
 from flowyarn.testing.harness import OperatorHarness
@@ -24,6 +26,7 @@ from flowyarn_engine.operators.functions.function_operator import method_of
 from flowyarn_engine.operators.operator import Operator
 from flowyarn_engine.state.of_key import StateOfKey, put_state, state_of_key
 from flowyarn_engine.state.pickling import find_class_of_data
+from flowyarn_engine.taskmanager.failed_calls import parts_of
 
 
 def call_again(
@@ -31,6 +34,8 @@ def call_again(
     graph: JobGraph,
     load_blob: Callable[[str], bytes],
     files: Mapping[str, str] = {},
+    *,
+    may_import: bool = False,
 ) -> CallAgain:
     """The function in a job's step, ready to be called with the same.
 
@@ -39,6 +44,7 @@ def call_again(
         graph: the job, as it was deployed or as the program makes it now.
         load_blob: gives a blob of it by its digest.
         files: where its cached files are, by name.
+        may_import: Whether the call is the job's own, so that its classes may be imported.
 
     Raises:
         ProgramError: the job has no such step, or the step no such function.
@@ -72,7 +78,7 @@ def call_again(
         subtask_index=said.get("subtask", 0),
         parallelism=max(1, said.get("subtask", 0) + 1),
     )
-    return CallAgain(said, harness, keys_behind)
+    return CallAgain(said, harness, keys_behind, may_import)
 
 
 class CallAgain:
@@ -84,9 +90,13 @@ class CallAgain:
         said: the call.
         harness: of the operator.
         more: where its function may be, too.
+        may_import: See `call_again`.
     """
 
-    def __init__(self, said: dict[str, Any], harness: OperatorHarness, more: list[Any]) -> None:
+    def __init__(
+        self, said: dict[str, Any], harness: OperatorHarness, more: list[Any], may_import: bool
+    ) -> None:
+        self._find_class = partial(find_class_of_data, may_import=may_import)
         self._said = said
         self._harness = harness
         (self._operator,) = harness.chain.operators.values()
@@ -94,20 +104,20 @@ class CallAgain:
 
     def __enter__(self) -> CallAgain:
         said, operator = self._said, self._operator
-        self._key = _restored(said["key"]) if "key" in said else None
-        self._window = _restored(said.get("window"))
+        self._key = self._restored(said["key"]) if "key" in said else None
+        self._window = self._restored(said.get("window"))
         if "key" in said:
             backend = _backend(operator)
             states = [
-                StateOfKey(name, content, _restored(value), of_window)
+                StateOfKey(name, content, self._restored(value), of_window)
                 for name, content, of_window, value in said["state"]
             ]
             put_state(backend, self._key, self._window, states)
             for name, timers in said["timers"].items():
-                for time_ms, namespace in _restored(timers):
+                for time_ms, namespace in self._restored(timers):
                     backend.timer_queue(name).add(time_ms, self._key, namespace)
         for name, entries in said.get("broadcast", {}).items():
-            operator.operator_state.put_broadcast(name, _restored(entries))  # type: ignore[attr-defined]
+            operator.operator_state.put_broadcast(name, self._restored(entries))  # type: ignore[attr-defined]
         self._harness.open()
         return self
 
@@ -126,16 +136,17 @@ class CallAgain:
         function = self._function()
         if isinstance(function, MethodType):
             for name, value in said.get("attributes", {}).items():
-                object.__setattr__(function.__self__, name, _restored(value))
+                with _invalid_case():
+                    set_attribute(function.__self__, name, self._restored(value))
         if "watermark" in said:
             operator.timers.watermark = said["watermark"]  # type: ignore[attr-defined]
         if "key" in said:
             _backend(operator).key = self._key
             if self._window is not None:
                 operator.cursor.key = self._key, self._window  # type: ignore[attr-defined]
-        parts = vars(operator)
-        arguments = [_restored(value, parts) for value in said["arguments"]]
-        keywords = {name: _restored(v, parts) for name, v in said.get("keywords", {}).items()}
+        parts = parts_of(operator)
+        arguments = [self._restored(value, parts) for value in said["arguments"]]
+        keywords = {name: self._restored(v, parts) for name, v in said.get("keywords", {}).items()}
 
         def call() -> Any:
             result = function(*arguments, **keywords)
@@ -144,6 +155,10 @@ class CallAgain:
             return list(result) if isinstance(result, Iterator) else result
 
         return call
+
+    def _restored(self, tree: Any, parts: Mapping[str, Any] = NO_PARTS) -> Any:
+        with _invalid_case():
+            return restored(tree, self._find_class, parts)
 
     def _function(self) -> Callable[..., Any]:
         """The function of that name; one that was renamed is known by its part in the step."""
@@ -170,8 +185,12 @@ class CallAgain:
         return {state.name: state.value for state in state_of_key(_backend(self._operator))}
 
 
-def _restored(tree: Any, parts: Mapping[str, Any] = NO_PARTS) -> Any:
-    return restored(tree, find_class_of_data, parts)
+@contextmanager
+def _invalid_case() -> Iterator[None]:
+    try:
+        yield
+    except (ValueError, TypeError, LookupError, ArithmeticError, AttributeError) as error:
+        raise InputError("cannot restore a value of the failed call", detail=str(error)) from error
 
 
 def _backend(operator: Operator[Any]) -> Any:

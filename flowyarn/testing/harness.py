@@ -111,6 +111,9 @@ class _Context:
         self._harness.put_aside.append(error)
         return True
 
+    def flush_dead_letters(self) -> None:
+        """Do nothing: the harness collects the errors in memory."""
+
     def warn(self, text: str) -> None:
         self._harness.warnings.append(text)
 

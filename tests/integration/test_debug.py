@@ -20,7 +20,7 @@ import pytest
 from processes import await_condition
 from standalone import StandaloneCluster
 
-from flowyarn.client.failed_calls import calls_of, find_local
+from flowyarn.client.failed_calls import calls_of, find_local, unpack
 from flowyarn.common import Configuration, Row, Time, Types, WatermarkStrategy
 from flowyarn.datastream import (
     AggregateFunction,
@@ -49,6 +49,7 @@ from flowyarn.table.udf import udaf, udf, udtf
 from flowyarn.testing import CollectSink
 from flowyarn.testing.call_again import call_again
 from flowyarn.testing.deployed_program import DeployedProgram
+from flowyarn_engine.entrypoint.job_state import local_failed_calls
 
 PAYMENTS = [
     {"card": f"c{n % 3}", "amount": n, "at": n * 1000, "day": datetime.date(2026, 12, 1 + n)}
@@ -252,6 +253,12 @@ def run_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "run"
 
 
+def calls_and_dead_letters(job: str, tmp_path: Path) -> Path:
+    folder = find_local(job)
+    assert folder is not None
+    return unpack(local_failed_calls(folder.name) or b"", tmp_path / "calls")
+
+
 def failed(kind: str, *, parallelism: int = 1, backend: str = "hashmap") -> str:
     """Run a job that fails; what is told of it."""
     configuration = Configuration()
@@ -443,8 +450,7 @@ def test_records_are_put_aside_once_each(seed: int, run_folder: Path, tmp_path: 
     doubled = given.key_by(lambda one: one % 5).process(Doubled())
     with doubled.execute_and_collect("numbers") as results:
         came = sorted(results)
-    folder = find_local("numbers")
-    assert folder is not None
+    folder = calls_and_dead_letters("numbers", tmp_path)
     aside = [FailedCall.of_file(path) for path in calls_of(folder) if path.parent.name != "calls"]
     records = sorted(call.said["arguments"][0] for call in aside)
     assert records == [n for n in range(count) if n % 70 in (7, 14, 21)]
@@ -516,8 +522,7 @@ def test_a_mended_job_gets_what_was_put_aside(seed: int, run_folder: Path, tmp_p
     first, before = job(False, seed + 1, {})
     await_condition(lambda: len(before.records) > rng.randrange(200, 3000))
     savepoint = first.stop_with_savepoint(False, str(tmp_path)).result()
-    folder = find_local("numbers")
-    assert folder is not None
+    folder = calls_and_dead_letters("numbers", tmp_path)
     fails.touch()
     more = {
         "execution.state-recovery.path": savepoint,

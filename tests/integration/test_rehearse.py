@@ -279,7 +279,7 @@ def test_connections_are_named_though_errors_are_caught_or_in_tasks(
     program.write_text(QUIET)
     told = flow("rehearse", "--against", program, program, code=1)
     assert "tell() would connect to 127.0.0.2 (quiet.py, line 8)" in told
-    assert "--allow 127.0.0.2 --allow 127.0.0.3 lets it" in told
+    assert "pass --allow 127.0.0.2 --allow 127.0.0.3" in told
 
 
 def test_records_that_are_put_aside_are_counted_and_not_kept(tmp_path: Path) -> None:

@@ -9,8 +9,10 @@ import errno
 import io
 import os
 import shutil
+import stat
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import BinaryIO, Final, Protocol
 
 from flowyarn.connectors.files.filesystems import is_local, local_path, reading, writing
@@ -23,10 +25,14 @@ from flowyarn_engine.checkpoint.object_files import ObjectFiles
 COPIES_MAX: Final = 8
 #: Files are copied in portions of this size.
 _COPIED_BYTES: Final = 4 << 20
+#: The permissions of a directory that only its owner can open.
+PRIVATE: Final = 0o700
 
 
 class Files(Protocol):
     """What checkpoints need of a file system; all but `make_folders` want the parent to exist.
+
+    A new file or directory takes its permissions from its parent directory.
 
     All methods raise FlowyarnError if something goes wrong, or may have.
     """
@@ -34,8 +40,8 @@ class Files(Protocol):
     def make_folder(self, path: str) -> None:
         """Make a folder where nothing is yet."""
 
-    def make_folders(self, path: str) -> None:
-        """Make a folder and those above it, as far as they are missing."""
+    def make_folders(self, path: str, mode: int | None = None) -> None:
+        """Create a directory and its missing parents. `mode` applies only if it is new."""
 
     def create(self, path: str, data: bytes) -> None:
         """Write a file where nothing is yet; it is on disk when this returns."""
@@ -71,16 +77,21 @@ class LocalFiles:
     def make_folder(self, path: str) -> None:
         """Make a folder where nothing is yet."""
         with writing(path):
-            os.mkdir(local_path(path))
+            _make_directory(local_path(path), _parent_mode(local_path(path)))
 
-    def make_folders(self, path: str) -> None:
-        """Make a folder and those above it, as far as they are missing."""
+    def make_folders(self, path: str, mode: int | None = None) -> None:
+        """Create a directory and its missing parents. `mode` applies only if it is new."""
         with writing(path):
-            os.makedirs(local_path(path), exist_ok=True)
+            local = local_path(path).rstrip("/") or "/"
+            if mode is not None:
+                os.makedirs(os.path.dirname(local) or ".", exist_ok=True)
+                with suppress(FileExistsError):
+                    _make_directory(local, mode)
+            os.makedirs(local, exist_ok=True)
 
     def create(self, path: str, data: bytes) -> None:
         """Write a file where nothing is yet; it is on disk when this returns."""
-        with writing(path), open(local_path(path), "xb") as file:
+        with writing(path), open(local_path(path), "xb", opener=_open_like_parent) as file:
             file.write(data)
             file.flush()
             os.fsync(file.fileno())
@@ -146,11 +157,30 @@ class LocalFiles:
             return open(local_path(path), "rb")
 
 
+def _parent_mode(path: str) -> int:
+    return stat.S_IMODE(os.stat(os.path.dirname(path) or ".").st_mode) & 0o775
+
+
+def _make_directory(path: str, mode: int) -> None:
+    os.mkdir(path, mode)
+    # The umask must not override configured permissions. The set-group-ID bit is inherited.
+    with suppress(PermissionError):  # some mounted file systems have no permissions
+        os.chmod(path, mode | os.stat(path).st_mode & stat.S_ISGID)
+
+
+def _open_like_parent(path: str, flags: int) -> int:
+    mode = _parent_mode(path) & 0o644
+    descriptor = os.open(path, flags, mode)
+    with suppress(PermissionError):
+        os.fchmod(descriptor, mode)
+    return descriptor
+
+
 class _SyncedFile(io.FileIO):
     """A new file that is on disk when it is closed."""
 
     def __init__(self, path: str) -> None:
-        super().__init__(path, "xb")
+        super().__init__(path, "xb", opener=_open_like_parent)
 
     def close(self) -> None:
         """Wait for the disk."""
@@ -186,31 +216,28 @@ def copy_files(
 
 
 def _copy(source: Files, path: str, target: Files, copy: str) -> None:
-    if isinstance(source, LocalFiles) and isinstance(target, LocalFiles):
+    if _can_link(source, path, target, copy):
         try:
             os.link(local_path(path), local_path(copy))
         except OSError:
             pass  # hard links do not reach another disk, and some file systems have none
         else:
+            with suppress(PermissionError):  # RocksDB creates its files with the umask
+                os.chmod(local_path(copy), _parent_mode(local_path(copy)) & 0o644)
             return
     with source.open(path) as data, target.open_new(copy) as file:
         shutil.copyfileobj(data, file, _COPIED_BYTES)
 
 
-def make_private_folder(path: str) -> None:
-    """Make a folder that only this user can open; in an object store its bucket's rules decide.
-
-    Raises:
-        FlowyarnError: it cannot be made.
-    """
-    files = files_of(path)
-    if isinstance(files, HdfsFiles):
-        files.make_folders(path, 0o700)
-    elif is_local(path):
-        with writing(path):
-            os.makedirs(local_path(path), 0o700, exist_ok=True)
-    else:
-        files.make_folders(path)
+def _can_link(source: Files, path: str, target: Files, copy: str) -> bool:
+    """Return whether a hard link can stand for a copy. Links share their permissions."""
+    if not (isinstance(source, LocalFiles) and isinstance(target, LocalFiles)):
+        return False
+    with writing(copy):
+        is_private = _parent_mode(local_path(copy)) == PRIVATE
+    with reading(path):
+        # A private copy of a checkpoint must not lock other users out of the original.
+        return not is_private or not _parent_mode(local_path(path)) & 0o077
 
 
 def files_of(path: str) -> Files:

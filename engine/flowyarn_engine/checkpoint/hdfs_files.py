@@ -28,11 +28,18 @@ class HdfsFiles:
         """
         if self.exists(path):
             raise hdfs.HdfsExistsError(f"{path} exists already on HDFS")
-        self._ask("mkdirs", path, 0o755, False)
+        self._ask("mkdirs", path, self._parent_mode(path), False)
 
-    def make_folders(self, path: str, mode: int = 0o755) -> None:
-        """Make a folder and those above it, as far as they are missing."""
-        self._ask("mkdirs", path, mode, True)
+    def make_folders(self, path: str, mode: int | None = None) -> None:
+        """Create a directory and its missing parents. `mode` applies only if it is new."""
+        if mode is None:
+            self._ask("mkdirs", path, 0o755, True)
+        else:
+            self._ask("mkdirs", _parent(path), 0o755, True)
+            self._ask("mkdirs", path, mode, False)
+
+    def _parent_mode(self, path: str) -> int:
+        return int(self._ask("get_file_info", _parent(path)).permission) & 0o775
 
     def create(self, path: str, data: bytes) -> None:
         """Write a file where nothing is yet; its replicas are complete when this returns."""
@@ -82,7 +89,8 @@ class HdfsFiles:
         """A file where nothing is yet, to be written; closing it completes its replicas."""
         from hdfs_native import WriteOptions
 
-        options = WriteOptions(overwrite=False, create_parent=False)
+        mode = self._parent_mode(path) & 0o644
+        options = WriteOptions(overwrite=False, create_parent=False, permission=mode)
         return remote.writer(path, self._ask("create", path, options), self._timeout)
 
     def open(self, path: str) -> BinaryIO:
@@ -99,6 +107,10 @@ class HdfsFiles:
         # the first one's file and take it for somebody else's.
         work = ask if method == "create" else lambda: hdfs.twice(ask)
         return remote.answer(path, work, self._timeout)
+
+
+def _parent(path: str) -> str:
+    return path.rstrip("/").rpartition("/")[0] + "/"
 
 
 def _plain(path: str) -> str:

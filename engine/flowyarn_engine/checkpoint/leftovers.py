@@ -23,7 +23,9 @@ def limit_leftovers(folder: Path, bytes_max: int, newest: str) -> None:
     """
     left = []
     for job in os.scandir(folder):
-        if job.is_dir(follow_symlinks=False) and not any(Path(job.path).glob("leader-*")):
+        has_foreign_files = any(Path(job.path).glob("savepoint-*"))
+        is_left = any(Path(job.path).glob("chk-*")) and not any(Path(job.path).glob("leader-*"))
+        if job.is_dir(follow_symlinks=False) and is_left and not has_foreign_files:
             files = [file.lstat() for file in Path(job.path).rglob("*") if not file.is_dir()]
             left_at = max((file.st_mtime for file in files), default=0.0)
             left.append((job.name == newest, left_at, sum(file.st_size for file in files), job))

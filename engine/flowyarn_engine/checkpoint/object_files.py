@@ -40,7 +40,7 @@ class ObjectFiles:
         """Make a folder where nothing is yet."""
         self.create(join(path, _MARK), b"", new=path)
 
-    def make_folders(self, path: str) -> None:
+    def make_folders(self, path: str, mode: int | None = None) -> None:
         """Make a folder; those above it need nothing but that one."""
         self._ask(join(path, _MARK), lambda files, mark: files.pipe_file(mark, b""))
 

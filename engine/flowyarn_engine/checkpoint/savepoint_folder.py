@@ -13,11 +13,12 @@ from typing import Final
 from flowyarn.connectors.files.filesystems import absolute, join
 from flowyarn.errors import StateError
 from flowyarn_engine.checkpoint import metadata
-from flowyarn_engine.checkpoint.files import COPIES_MAX, Files, copy_files, files_of
+from flowyarn_engine.checkpoint.files import COPIES_MAX, PRIVATE, Files, copy_files, files_of
 from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
 from flowyarn_engine.checkpoint.shared import SHARED, folder_beside, needed_by
 from flowyarn_engine.checkpoint.store import (
     CHECKPOINT,
+    COMMITTED,
     METADATA,
     CheckpointStore,
     mark_committed,
@@ -41,9 +42,9 @@ class SavepointFolder:
         self._files = files
         self._copies_max = copies_max
 
-    def make(self) -> None:
-        """Make the folder, and those above it that are missing."""
-        self._files.make_folders(self.path)
+    def make(self, mode: int = PRIVATE) -> None:
+        """Create the directory with these permissions, and its missing parents."""
+        self._files.make_folders(self.path, mode)
 
     def write(
         self, source: Files, checkpoint: str, content: bytes, names: Iterable[str] | None = None
@@ -72,7 +73,7 @@ class SavepointFolder:
         self._files.remove(self.path)
 
     def dispose(self) -> None:
-        """Delete the savepoint.
+        """Delete the savepoint. Other files in its directory are left alone.
 
         Raises:
             StateError: the folder is not that of a savepoint: nothing was deleted.
@@ -80,13 +81,21 @@ class SavepointFolder:
         file = join(self.path, METADATA)
         if not self._files.exists(file):
             raise StateError(f"{self.path} is no savepoint", detail=f"there is no {file}")
-        if not metadata.read(self._files.read(file), file).savepoint:
+        content = metadata.read(self._files.read(file), file)
+        if not content.savepoint:
             raise StateError(
                 f"{self.path} is a checkpoint, and no savepoint",
                 detail="a job deletes its checkpoints by itself, but those that are to outlive it",
                 hint="delete the folder by hand if no job needs it any more",
             )
-        self._files.remove(self.path)
+        names = self._files.names(self.path)
+        own = {name for name in names if name.endswith(".state") and name[:-6].isalnum()}
+        own |= {METADATA, COMMITTED, *files_in(content)}
+        if own.issuperset(names):
+            self._files.remove(self.path)
+            return
+        for name in own.intersection(names):
+            self._files.remove(join(self.path, name))
 
 
 def find_savepoint(path: str) -> tuple[str, CheckpointMetadata]:

@@ -17,13 +17,14 @@ An error, or silence, says nothing about the outcome: the request may still be c
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Final
 
 from flowyarn.connectors.files.filesystems import join
 from flowyarn.errors import ClusterError
 from flowyarn_engine.checkpoint import metadata
-from flowyarn_engine.checkpoint.files import Files
+from flowyarn_engine.checkpoint.files import PRIVATE, Files
 from flowyarn_engine.checkpoint.retained import StoredCheckpoint, superseded
 from flowyarn_engine.checkpoint.shared import SHARED, needed_by
 
@@ -34,6 +35,7 @@ COMMITTED: Final = "_committed"
 #: The prefix of the names of checkpoints' folders.
 CHECKPOINT: Final = "chk-"
 _LEADER: Final = "leader-"
+_OWN_ENTRY: Final = re.compile(rf"({CHECKPOINT}|{_LEADER})\d+|{SHARED}|failed-calls")
 
 
 class NotLeaderError(ClusterError):
@@ -58,13 +60,16 @@ class CheckpointStore:
 
     # ------------------------------------------------------------------ who leads
 
-    def submit(self) -> None:
+    def submit(self, mode: int = PRIVATE) -> None:
         """Make the folders of a new job; it may be called again if it failed.
 
         Only the job's first leader does this, before anybody else knows of the job.
+
+        Args:
+            mode: The permissions of the directories.
         """
-        self._files.make_folders(self._shared)
-        self._files.make_folders(self._leader)
+        for path in (self._folder, self._shared, self._leader):
+            self._files.make_folders(path, mode)
 
     def take_over(self) -> None:
         """Become, or prove to be, the job's leader, and take back what is being published.
@@ -207,7 +212,11 @@ class CheckpointStore:
             self.take_over()
             self._delete(f"{CHECKPOINT}{one.checkpoint_id}" for one in self.stored())
             self._files.remove(self._leader)
-        self._files.remove(self._folder)
+        # The user may have put a savepoint or other files into the job's directory.
+        names = self._files.names(self._folder)
+        own = [name for name in names if _OWN_ENTRY.fullmatch(name)]
+        for path in [self._folder] if own == names else [join(self._folder, name) for name in own]:
+            self._files.remove(path)
 
     def _delete(self, names: Iterable[str]) -> None:
         """Delete what is in the job's folder under these names."""

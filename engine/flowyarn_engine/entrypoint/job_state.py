@@ -3,23 +3,35 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
 from flowyarn.common.configuration import Configuration
+from flowyarn.config import options
 from flowyarn.connectors.files.filesystems import absolute, join
-from flowyarn.errors import FlowyarnError, StateError
+from flowyarn.errors import FlowyarnError, StateError, UsageError
 from flowyarn_engine.checkpoint import metadata
-from flowyarn_engine.checkpoint.files import LocalFiles, copy_files, files_of, make_private_folder
+from flowyarn_engine.checkpoint.dead_letters import DeadLetterStore
+from flowyarn_engine.checkpoint.files import PRIVATE, LocalFiles, copy_files, files_of
 from flowyarn_engine.checkpoint.metadata_pb2 import KEYED, CheckpointMetadata, OperatorMetadata
 from flowyarn_engine.checkpoint.savepoint_folder import SavepointFolder, files_in, find_savepoint
 from flowyarn_engine.checkpoint.shared import SHARED, folder_beside, needed_by
 from flowyarn_engine.checkpoint.store import CHECKPOINT
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
-from flowyarn_engine.jobmanager.checkpoint_settings import checkpoint_settings, temporary_storage
-from flowyarn_engine.jobmanager.failed_calls import BESIDE_CHECKPOINTS
+from flowyarn_engine.jobmanager.checkpoint_settings import (
+    checkpoint_settings,
+    configured_dead_letter_directory,
+    local_dead_letter_directory,
+    temporary_storage,
+)
+from flowyarn_engine.jobmanager.failed_calls import (
+    BESIDE_CHECKPOINTS,
+    archive_of,
+    with_dead_letters,
+)
 
 #: How often a checkpoint is tried to be copied: a running job deletes it when it has the next one.
 _TRIES_MAX: Final = 10
@@ -46,9 +58,14 @@ def job_folder(path: str) -> str:
 def failed_calls_beside(path: str) -> bytes:
     """What a job has left of its failed calls and its program with its checkpoints, as a zip.
 
+    The path may also be the directory of a job's dead-letter records.
+
     Raises:
         StateError: it has left nothing there.
     """
+    store = DeadLetterStore(absolute(path))
+    if store.record_files():
+        return with_dead_letters(store.program(), store)
     file = join(job_folder(absolute(path)), *BESIDE_CHECKPOINTS)
     if not files_of(file).exists(file):
         raise StateError(
@@ -57,6 +74,50 @@ def failed_calls_beside(path: str) -> bytes:
             hint="name the job by its id or name",
         )
     return files_of(file).read(file)
+
+
+def local_failed_calls(job_id: str) -> bytes | None:
+    """Return the failed calls that this machine has stored for a job, as a zip archive."""
+    return archive_of(job_id)
+
+
+def namesakes_with_dead_letters(folder: Path) -> list[str]:
+    """Return the dead-letter directories of other jobs with the name of the job in `folder`."""
+    # The client may be unable to reach the storage, and the program may be missing.
+    with suppress(OSError, FlowyarnError):
+        graph = JobGraph.FromString((folder / "job_graph").read_bytes())
+        if root := graph.configuration.get(options.FAILED_RECORDS_DIR.key):
+            stores = DeadLetterStore.search(root, graph.name)
+            return [store.path for store in stores if not store.path.endswith(graph.job_id)]
+    return []
+
+
+def search_dead_letters(
+    job: str, configuration: Configuration, other_roots: Sequence[str] = ()
+) -> bytes | None:
+    """Return a job's dead-letter records and program as a zip archive, without its JobManager.
+
+    Args:
+        job: The job's name, or a prefix of its ID.
+        configuration: The client's options, which may specify the directory.
+        other_roots: Further directories to search.
+
+    Raises:
+        UsageError: If several jobs match.
+    """
+    roots = [configured_dead_letter_directory(configuration), local_dead_letter_directory()]
+    stores = [
+        store
+        for root in dict.fromkeys(filter(None, [*roots, *other_roots]))
+        for store in DeadLetterStore.search(root, job)
+    ]
+    if len(stores) > 1:
+        raise UsageError(
+            f"{len(stores)} jobs that match {job!r} have dead-letter records",
+            detail="\n".join([store.path for store in stores]),
+            hint="name one of these directories instead of the job",
+        )
+    return with_dead_letters(stores[0].program(), stores[0]) if stores else None
 
 
 def steady(
@@ -110,7 +171,7 @@ class SharedFolder:
         self._files = files_of(path)
 
     def __enter__(self) -> SharedFolder:
-        make_private_folder(self.path)
+        self._files.make_folders(self.path, PRIVATE)
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -61,7 +61,7 @@ from flowyarn_engine.entrypoint.specification import Specification
 from flowyarn_engine.entrypoint.yarn_container import YarnContainer
 from flowyarn_engine.entrypoint.yarn_tokens import TokenKeeper, tokens_kept
 from flowyarn_engine.jobmanager.archivist import Archivist
-from flowyarn_engine.jobmanager.checkpoint_settings import DefaultStorage
+from flowyarn_engine.jobmanager.checkpoint_settings import DEAD_LETTERS, DefaultStorage
 from flowyarn_engine.jobmanager.drivers import yarn_rest
 from flowyarn_engine.jobmanager.drivers.yarn import YarnApplication, YarnDriver
 from flowyarn_engine.jobmanager.failed_calls import archive_of
@@ -198,6 +198,7 @@ class _Attempt:
                 f"{self._specification.base_url}/checkpoints",
                 shared=True,
                 savepoints=f"{self._specification.base_url}/savepoints",
+                dead_letters=f"{self._specification.base_url}/{DEAD_LETTERS}",
             ),
             kept=kept,
             driver=driver,

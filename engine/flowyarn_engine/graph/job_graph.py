@@ -14,8 +14,10 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct, field
 
+from flowyarn.datastream.functions import CheckpointedFunction
 from flowyarn.datastream.operator_specs import (
     CollectSpec,
+    LegacySourceSpec,
     OperatorBlob,
     OperatorSpec,
     SinkSpec,
@@ -157,7 +159,6 @@ class _Builder(Struct, dict=True):
 
     def _operator_blob(self, node: StreamNode) -> OperatorBlob:
         step, declared = node.transformation, self._declared[node.id]
-        is_sink = isinstance(step.spec, SinkSpec)
         bounded = True
         if isinstance(step.spec, SinkSpec):
             step.spec.sink.check_job(self.stream_graph.configuration)
@@ -172,13 +173,20 @@ class _Builder(Struct, dict=True):
             declared_by=declared.declared_by,
             side_output_types=dict(node.side_output_types),
             bounded=bounded,
-            job_bounded=not is_sink or self._is_bounded,
+            job_bounded=self._is_bounded,
+            job_rewinds=self._rewinds,
             facts=facts_of(step.spec, step.keys, self.stream_graph.configuration),
         )
 
     @cached_property
     def _is_bounded(self) -> bool:
         return is_bounded([node.transformation for node in self.stream_graph.nodes])
+
+    @cached_property
+    def _rewinds(self) -> bool:
+        specs = [node.transformation.spec for node in self.stream_graph.nodes]
+        functions = [spec.function for spec in specs if isinstance(spec, LegacySourceSpec)]
+        return all(isinstance(function, CheckpointedFunction) for function in functions)
 
     def _add_edges(self, graph: pb.JobGraph, chains: list[Chain], ids: Mapping[int, str]) -> None:
         """All edges between chains; those of one target in the order of its inputs."""

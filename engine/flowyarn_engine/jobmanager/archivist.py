@@ -11,10 +11,10 @@ from typing import Any, Final
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.connectors.files.filesystems import absolute, join
-from flowyarn.errors import FlowyarnError
+from flowyarn.connectors.files.filesystems import absolute, is_device, join, reading
+from flowyarn.errors import FlowyarnError, StateError
 from flowyarn.system.ids import is_id
-from flowyarn_engine.checkpoint.files import files_of
+from flowyarn_engine.checkpoint.files import Files, files_of
 from flowyarn_engine.jobmanager import archive
 from flowyarn_engine.jobmanager.archive import Archive
 from flowyarn_engine.jobmanager.views import JobView
@@ -25,6 +25,7 @@ logger = logging.getLogger(__name__)
 #: The number of archives that are read at the same time: HDFS takes a moment for each, however
 #: small it is.
 READS_MAX: Final = 8
+ARCHIVE_BYTES_MAX: Final = 256 << 20
 #: How long the end of a cluster waits for archives that are being written (s). Without them nothing
 #: is left of its jobs.
 PUBLISH_S: Final = 6.0
@@ -46,16 +47,31 @@ def archived_jobs(folder: str, known: Mapping[str, Archive]) -> dict[str, Archiv
     files = files_of(folder)
 
     def archive_of(job_id: str) -> Archive | None:
+        path = join(folder, job_id)
         try:
-            return known.get(job_id) or archive.read(files.read(join(folder, job_id)))
+            return known.get(job_id) or _read_archive(files, path, job_id)
         except FlowyarnError as error:
             # The archive was deleted meanwhile, or the file is no archive.
-            logger.warning("%s: %s", join(folder, job_id), error)
+            logger.warning("%s: %s", path, error)
             return None
 
     with ThreadPoolExecutor(READS_MAX, "flowyarn-archives") as threads:
         found = threads.map(archive_of, filter(is_id, files.names(folder)))
         return {one.job_id: one for one in found if one is not None}
+
+
+def _read_archive(files: Files, path: str, job_id: str) -> Archive:
+    """Read an archive from a directory that every cluster can write to."""
+    if is_device(path):  # reading a named pipe would block
+        raise StateError("the archive is not a regular file")
+    with files.open(path) as file, reading(path):
+        data = file.read(ARCHIVE_BYTES_MAX + 1)
+    if len(data) > ARCHIVE_BYTES_MAX:
+        raise StateError(f"the archive is larger than {ARCHIVE_BYTES_MAX} bytes")
+    job = archive.read(data)
+    if job.job_id != job_id:
+        raise StateError(f"the file contains the archive of another job, {job.job_id}")
+    return job
 
 
 class Archivist:

@@ -20,7 +20,9 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.connectors.files.filesystems import absolute, is_local, join
 from flowyarn.datastream.externalized_checkpoint_retention import ExternalizedCheckpointRetention
+from flowyarn.errors import ConfigurationError
 from flowyarn_engine.checkpoint.coordinator import CheckpointSettings
+from flowyarn_engine.checkpoint.files import PRIVATE
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager.operator_events import has_collect_sink
 
@@ -32,6 +34,8 @@ JOBMANAGER_BYTES_MAX: Final = 32 << 20
 LAST_FAILURES_MAX: Final = 60
 #: The kind of operators that write to sinks of `connectors.base`.
 _SINK_KIND: Final = "SinkSpec"
+#: The name of the default directory for dead-letter records.
+DEAD_LETTERS: Final = "dead-letters"
 
 
 class DefaultStorage(Struct, frozen=True):
@@ -42,12 +46,14 @@ class DefaultStorage(Struct, frozen=True):
         shared: TaskManagers reach it too.
         among_others: it lies where other users may make folders too: it has to be this user's.
         savepoints: the same for savepoints; "": there is no such place.
+        dead_letters: A durable directory for dead-letter records; "" if the cluster has none.
     """
 
     folder: str
     shared: bool
     among_others: bool = False
     savepoints: str = ""
+    dead_letters: str = ""
 
 
 def temporary_storage(configuration: Configuration, shared: bool) -> DefaultStorage:
@@ -86,6 +92,7 @@ class JobCheckpointSettings(Struct, frozen=True):
         savepoints: where savepoints of it go if nobody says it; "" for nowhere.
         incremental: files of state that never change are stored once for all checkpoints.
         left_bytes_max: how much all jobs together may leave beside `folder`; None: no limit.
+        mode: The permissions of the directories of its checkpoints and savepoints.
     """
 
     schedule: CheckpointSettings
@@ -102,6 +109,7 @@ class JobCheckpointSettings(Struct, frozen=True):
     at_end: bool = False
     incremental: bool = False
     left_bytes_max: int | None = None
+    mode: int = PRIVATE
 
     @property
     def on_demand(self) -> bool:
@@ -181,4 +189,54 @@ def checkpoint_settings(
         at_end=at_end,
         incremental=get(options.CHECKPOINTS_INCREMENTAL),
         left_bytes_max=get(options.CHECKPOINTS_LEFT_MAX) if is_ours else None,
+        mode=int(get(options.CHECKPOINT_PERMISSIONS), 8),
     )
+
+
+def set_dead_letter_options(
+    cluster: Configuration, graph: graph_pb.JobGraph, default: DefaultStorage
+) -> None:
+    """Write the effective dead-letter options into a job's configuration, for its tasks.
+
+    Raises:
+        ConfigurationError: If the job needs a directory and the cluster has no durable one.
+    """
+    job = Configuration(dict(graph.configuration))
+    if not job.get(options.FAILED_RECORDS):
+        return
+    both = Configuration(cluster)
+    both.add_all(job)
+    directory = configured_dead_letter_directory(both) or default.dead_letters
+    if not directory and default.shared and is_local(default.folder):
+        directory = local_dead_letter_directory()
+    if not directory:
+        raise ConfigurationError(
+            f"{options.FAILED_RECORDS.key} needs a directory that all machines reach",
+            hint=f"set {options.FAILED_RECORDS_DIR.key} or {options.CHECKPOINT_DIR.key}",
+        )
+    graph.configuration[options.FAILED_RECORDS_DIR.key] = directory
+    permissions = options.CHECKPOINT_PERMISSIONS
+    graph.configuration[permissions.key] = both.get(permissions)
+
+
+def configured_dead_letter_directory(configuration: Configuration) -> str | None:
+    """Return the directory for dead-letter records that the options specify or imply."""
+    if directory := configuration.get(options.FAILED_RECORDS_DIR):
+        return absolute(directory)
+    parent = configuration.get(options.CHECKPOINT_DIR) or configuration.get(options.HA_STORAGE_DIR)
+    return join(absolute(parent), DEAD_LETTERS) if parent else None
+
+
+def local_dead_letter_directory() -> str:
+    """Return the default directory for dead-letter records of a cluster on one machine.
+
+    Raises:
+        ConfigurationError: If the user has no home directory.
+    """
+    try:
+        return str(Path.home() / ".flowyarn" / DEAD_LETTERS)
+    except RuntimeError as error:
+        raise ConfigurationError(
+            "there is no home directory for dead-letter records",
+            hint=f"set {options.FAILED_RECORDS_DIR.key}",
+        ) from error

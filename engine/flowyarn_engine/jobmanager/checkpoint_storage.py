@@ -212,7 +212,7 @@ class JobStorage:
             if settings.parent:
                 with writing(settings.parent):
                     own_folder(Path(settings.parent))
-            store.submit()
+            store.submit(settings.mode)
         except FlowyarnError as error:
             error.hint = error.hint or f"{options.CHECKPOINT_DIR.key} can name another folder"
             raise
@@ -240,7 +240,7 @@ class JobStorage:
                 self._store = self._submitted()
             self._store.make_folder(action.checkpoint_id)
             if action.savepoint and action.savepoint.folder:
-                _savepoint_folder(action.savepoint.folder).make()
+                _savepoint_folder(action.savepoint.folder).make(self._settings.mode)
         except FlowyarnError as error:
             self._answer(Declined(action.checkpoint_id, str(error), self._now_ms()))
         else:

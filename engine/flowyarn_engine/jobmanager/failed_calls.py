@@ -4,28 +4,36 @@ They lie in this user's run folder, where they outlive the JobManager, and an em
 program. A folder for each job:
 
     calls/<number>         what a function was called with when its task failed: a Python literal
-    put-aside/             the same of records that were put aside, for the task went on
+    dead-letters           the path of the job's dead-letter records, if it has any
     job_graph, blobs/      the job as it was submitted, as in the `job.zip` of an application
 
 A job whose last checkpoint outlives it leaves a copy there, which outlives the machine, too.
+
+Tasks write dead-letter records to durable storage (`checkpoint/dead_letters.py`). The folder of
+such a job is never evicted, because `flow debug` finds the records through it.
 """
 
 from __future__ import annotations
 
+import asyncio
 import io
 import logging
 import os
 import re
 import shutil
+import threading
 import zipfile
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from flowyarn.config import options
 from flowyarn.connectors.files.filesystems import join, reading
 from flowyarn.errors import FlowyarnError
 from flowyarn.system.run_folder import failed_calls_folder
-from flowyarn_engine.checkpoint.files import files_of, make_private_folder
+from flowyarn_engine.checkpoint.dead_letters import DeadLetterStore
+from flowyarn_engine.checkpoint.files import PRIVATE, files_of
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 from flowyarn_engine.rpc import control_pb2 as pb
 
@@ -39,6 +47,7 @@ CALLS_MAX: Final = 10
 BLOB_BYTES_MAX: Final = 64 << 20
 #: The path of the copy within the folder of a job's checkpoints.
 BESIDE_CHECKPOINTS: Final = ("failed-calls", "job.zip")
+_DEAD_LETTERS: Final = "dead-letters"
 
 
 class FailedCalls:
@@ -50,38 +59,54 @@ class FailedCalls:
 
     def __init__(self, blob: Callable[[str], bytes | None]) -> None:
         self._blob = blob
-        #: Job id -> the names of the files with records that were put aside.
-        self._put_aside: dict[str, set[str]] = {}
+        #: Job ID -> operator ID and subtask -> the number of stored dead-letter records.
+        self._dead_letters: dict[str, dict[tuple[str, int], int]] = {}
+        self._uploads: dict[str, threading.Thread] = {}
 
     def add(self, graph: JobGraph, call: pb.FailedCall) -> int:
-        """Keep a call; what cannot be kept is told in the log only.
+        """Store a failed call or a count of dead-letter records. Errors are only logged.
 
         Returns:
-            How many records of the job are put aside.
+            The number of the job's dead-letter records.
         """
-        if not call.text and not (failed_calls_folder(make=False) / graph.job_id).exists():
-            return 0
+        if call.put_aside:
+            counts = self._dead_letters.setdefault(graph.job_id, {})
+            counts[call.operator_id, call.subtask_index] = call.number
         try:
-            folder = self._folder(graph)
-            names = self._put_aside.get(graph.job_id)
-            if names is None:  # an earlier JobManager may have left some files
-                names = {path.name for path in (folder / "put-aside").iterdir()}
-                self._put_aside[graph.job_id] = names
             if not call.put_aside:
-                self._add_failure(folder, call.text)
-            elif call.text:
-                name = _name_of(call)
-                _write(folder / "put-aside" / name, call.text.encode())
-                names.add(name)
-            else:
-                subtasks = _parallelism(graph, call.operator_id)
-                for name in [name for name in names if _comes_again(name, call, subtasks)]:
-                    (folder / "put-aside" / name).unlink(missing_ok=True)
-                    names.remove(name)
-            os.utime(folder)
+                self._add_failure(self._folder(graph), call.text)
+            elif call.number:
+                self._link_dead_letters(graph)
         except (OSError, FlowyarnError) as error:
             logger.warning("a failed call is not kept job=%s cause=%s", graph.job_id, error)
-        return len(self._put_aside.get(graph.job_id, ()))
+        counts = self._dead_letters.get(graph.job_id, {})
+        # After a rescale, the remaining subtasks count the records of the removed ones.
+        return sum(
+            count
+            for (operator_id, subtask_index), count in counts.items()
+            if subtask_index < _parallelism(graph, operator_id)
+        )
+
+    async def close(self, timeout_s: float) -> None:
+        """Wait for the programs that are being copied to their dead-letter records."""
+        for upload in list(self._uploads.values()):
+            if upload.is_alive():
+                await asyncio.to_thread(upload.join, timeout_s)
+
+    def _link_dead_letters(self, graph: JobGraph) -> None:
+        folder = self._folder(graph)
+        if graph.job_id in self._uploads:
+            return
+        configuration = graph.configuration
+        root = configuration[options.FAILED_RECORDS_DIR.key]
+        mode = int(configuration[options.CHECKPOINT_PERMISSIONS.key], 8)
+        store = DeadLetterStore.of_job(root, graph.name, graph.job_id, mode)
+        _write(folder / _DEAD_LETTERS, store.path.encode())
+        upload = threading.Thread(
+            target=_upload_program, args=(folder, store), name="flowyarn-dead-letters", daemon=True
+        )
+        self._uploads[graph.job_id] = upload
+        upload.start()
 
     def _folder(self, graph: JobGraph) -> Path:
         """The job's folder, with its program."""
@@ -89,6 +114,7 @@ class FailedCalls:
         if not folder.exists():
             _make_room(folder.parent)
             self._write_program(folder, graph)
+        os.utime(folder)
         return folder
 
     @staticmethod
@@ -102,7 +128,7 @@ class FailedCalls:
     def _write_program(self, folder: Path, graph: JobGraph) -> None:
         partial = folder.with_suffix(".partial")
         shutil.rmtree(partial, ignore_errors=True)
-        for name in ("calls", "put-aside", "blobs"):
+        for name in ("calls", "blobs"):
             (partial / name).mkdir(mode=0o700, parents=True)
         _write(partial / "job_graph", graph.SerializeToString())
         for digest in graph.blobs:
@@ -113,16 +139,46 @@ class FailedCalls:
 
 
 def archive_of(job_id: str) -> bytes | None:
-    """The folder of a job as a zip (blocks); None if no function of it has failed."""
+    """Return a job's failed calls, dead-letter records and program as a zip archive. Blocks.
+
+    Returns:
+        None if no function of the job has failed.
+    """
     folder = failed_calls_folder(make=False) / job_id
     if not folder.exists():
         return None
+    link = folder / _DEAD_LETTERS
+    archive = _zipped(folder)
+    return (
+        with_dead_letters(archive, DeadLetterStore(link.read_text())) if link.exists() else archive
+    )
+
+
+def with_dead_letters(archive: bytes | None, store: DeadLetterStore) -> bytes:
+    """Return a zip archive with the records of a store added under `put-aside/`. Blocks."""
+    buffer = io.BytesIO(archive or b"")
+    with zipfile.ZipFile(buffer, "a", zipfile.ZIP_DEFLATED, compresslevel=1) as files:
+        for name, call in store.records():
+            files.writestr(f"put-aside/{name}", call)
+    return buffer.getvalue()
+
+
+def _zipped(folder: Path) -> bytes:
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
-        for path in sorted(folder.rglob("*")):
-            if path.is_file():
-                archive.write(path, path.relative_to(folder).as_posix())
+        for path in sorted(folder.rglob("[!.]*")):
+            with suppress(FileNotFoundError):  # a newer failed call has replaced the file
+                if path.is_file():
+                    archive.write(path, path.relative_to(folder).as_posix())
     return buffer.getvalue()
+
+
+def _upload_program(folder: Path, store: DeadLetterStore) -> None:
+    try:
+        store.write_program(_zipped(folder))
+    except (OSError, FlowyarnError) as error:
+        # The records are safe, and `flow debug` accepts the program as an argument.
+        logger.warning("Cannot store the program with the dead-letter records: %s", error)
 
 
 def keep_beside_checkpoints(job_id: str, folder: str) -> None:
@@ -135,12 +191,8 @@ def keep_beside_checkpoints(job_id: str, folder: str) -> None:
     with reading(job_id):
         archive = archive_of(job_id)
     if archive is not None and files.names(folder) and not files.exists(path):
-        make_private_folder(join(folder, BESIDE_CHECKPOINTS[0]))
+        files.make_folders(join(folder, BESIDE_CHECKPOINTS[0]), PRIVATE)
         files.create(path, archive)
-
-
-def _name_of(call: pb.FailedCall) -> str:
-    return f"{call.operator_id}-{call.subtask_index}-{call.checkpoint_id}-{call.number}"
 
 
 def _parallelism(graph: JobGraph, operator_id: str) -> int:
@@ -151,25 +203,15 @@ def _parallelism(graph: JobGraph, operator_id: str) -> int:
     return 1
 
 
-def _comes_again(name: str, begins: pb.FailedCall, subtasks: int) -> bool:
-    """Whether a record that was put aside comes again, as a subtask begins at a checkpoint.
-
-    There may have been more subtasks: each answers for some of those that are gone.
-    """
-    operator_id, subtask_index, checkpoint_id, _ = name.split("-")
-    if operator_id != begins.operator_id or int(checkpoint_id) < begins.checkpoint_id:
-        return False
-    return int(subtask_index) % subtasks == begins.subtask_index
-
-
 def _numbers(folder: Path) -> list[int]:
     names = [path.name for path in (folder / "calls").iterdir()]
     return sorted(int(name) for name in names if re.fullmatch("[0-9]+", name))
 
 
 def _make_room(folder: Path) -> None:
-    """Remove the oldest jobs, but for JOBS_MAX - 1."""
-    jobs = sorted(folder.iterdir(), key=lambda path: path.stat().st_mtime)
+    """Remove the oldest jobs, but for JOBS_MAX - 1 and those with dead-letter records."""
+    jobs = [path for path in folder.iterdir() if not (path / _DEAD_LETTERS).exists()]
+    jobs.sort(key=lambda path: path.stat().st_mtime)
     for path in jobs[: 1 - JOBS_MAX]:
         shutil.rmtree(path, ignore_errors=True)
 

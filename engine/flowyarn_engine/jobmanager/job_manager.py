@@ -36,6 +36,7 @@ from flowyarn_engine.jobmanager.checkpoint_settings import (
     JobCheckpointSettings,
     checkpoint_settings,
     committing_sinks,
+    set_dead_letter_options,
     temporary_storage,
 )
 from flowyarn_engine.jobmanager.command_log import log_command
@@ -113,10 +114,11 @@ class JobManager:
         self._archivist = archivist
         self.archives: dict[str, Archive] = {}
         rng = Random()
+        self._default_storage = checkpoints or temporary_storage(configuration, shared=True)
         self._checkpoint_settings = partial(
             checkpoint_settings,
             configuration,
-            default=checkpoints or temporary_storage(configuration, shared=True),
+            default=self._default_storage,
             kept=kept is not None,
         )
         self._plane = ControlPlane(
@@ -240,6 +242,7 @@ class JobManager:
             await self._kept.close(grace_s)
         if self._archivist is not None:
             await self._archivist.close()
+        await self.failed_calls.close(grace_s)
         if not (self._abandoned or returns):
             await self._storages.wait_idle(grace_s)
 
@@ -297,6 +300,7 @@ class JobManager:
         if known is not None and known.recovered is not None and known.graph.name == graph.name:
             return graph.job_id
         self._plane.dispatcher.check(graph)
+        set_dead_letter_options(self.configuration, graph, self._default_storage)
         self._scaling.fit(graph)
         self._blobs.add(graph.job_id, graph.blobs, blobs)
         if self._recovery is not None:

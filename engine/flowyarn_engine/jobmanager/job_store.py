@@ -29,7 +29,7 @@ from msgspec.structs import asdict
 from flowyarn.common.job_status import JobStatus
 from flowyarn.connectors.files.filesystems import join
 from flowyarn.errors import FlowyarnError, StateError
-from flowyarn_engine.checkpoint.files import Files
+from flowyarn_engine.checkpoint.files import PRIVATE, Files
 from flowyarn_engine.checkpoint.store import NotLeaderError
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager.job_messages import NO_PAST, FailureRecord, JobEnd, JobPast
@@ -82,7 +82,9 @@ class JobStore:
 
     def lead(self) -> int:
         """Become the cluster's leader; gives its epoch, which is higher than any before it."""
-        self._files.make_folders(self._jobs)
+        # Stored programs may contain passwords.
+        self._files.make_folders(self._folder, PRIVATE)
+        self._files.make_folders(self._jobs, PRIVATE)
         epochs = self._epochs()
         if not epochs:
             self._files.make_folder(join(self._folder, f"{_LEADER}0"))

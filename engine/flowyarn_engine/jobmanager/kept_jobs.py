@@ -79,7 +79,7 @@ class KeptJobs:
         def add() -> None:
             if checkpoints is not None and checkpoints.enabled:
                 folder = checkpoints.folder
-                CheckpointStore(files_of(folder), folder, self.epoch).submit()
+                CheckpointStore(files_of(folder), folder, self.epoch).submit(checkpoints.mode)
             try:
                 self._store.keep(graph, blobs, at_ms)
             except NotLeaderError:

@@ -191,6 +191,10 @@ class OperatorContext(Protocol):
         """
         ...
 
+    def flush_dead_letters(self) -> None:
+        """Make the records from `put_aside` durable, or raise `OutputError`."""
+        ...
+
     def warn(self, text: str) -> None:
         """Warn the user of something about the program: of one thing a job, the first."""
         ...

@@ -897,20 +897,18 @@ class FromSlot(_message.Message):
     def __init__(self, ready: _Optional[_Union[SlotReady, _Mapping]] = ..., failed: _Optional[_Union[SlotFailed, _Mapping]] = ..., task_state: _Optional[_Union[TaskState, _Mapping]] = ..., operator_event: _Optional[_Union[OperatorEvent, _Mapping]] = ..., metrics: _Optional[_Union[SlotMetrics, _Mapping]] = ..., checkpoint_acknowledged: _Optional[_Union[CheckpointAcknowledged, _Mapping]] = ..., checkpoint_declined: _Optional[_Union[CheckpointDeclined, _Mapping]] = ..., coordinator_failed: _Optional[_Union[CoordinatorFailed, _Mapping]] = ..., coordinators_ready: _Optional[_Union[CoordinatorsReady, _Mapping]] = ..., coordinator_snapshot: _Optional[_Union[CoordinatorSnapshot, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., log_record: _Optional[bytes] = ..., data_ended: _Optional[_Union[DataEnded, _Mapping]] = ..., from_host: _Optional[_Union[FromHost, _Mapping]] = ..., stood_still: _Optional[_Union[StoodStill, _Mapping]] = ..., profiled: _Optional[_Union[Profiled, _Mapping]] = ..., failed_call: _Optional[_Union[FailedCall, _Mapping]] = ...) -> None: ...
 
 class FailedCall(_message.Message):
-    __slots__ = ("text", "put_aside", "operator_id", "subtask_index", "checkpoint_id", "number")
+    __slots__ = ("text", "put_aside", "operator_id", "subtask_index", "number")
     TEXT_FIELD_NUMBER: _ClassVar[int]
     PUT_ASIDE_FIELD_NUMBER: _ClassVar[int]
     OPERATOR_ID_FIELD_NUMBER: _ClassVar[int]
     SUBTASK_INDEX_FIELD_NUMBER: _ClassVar[int]
-    CHECKPOINT_ID_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     text: str
     put_aside: bool
     operator_id: str
     subtask_index: int
-    checkpoint_id: int
     number: int
-    def __init__(self, text: _Optional[str] = ..., put_aside: bool = ..., operator_id: _Optional[str] = ..., subtask_index: _Optional[int] = ..., checkpoint_id: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
+    def __init__(self, text: _Optional[str] = ..., put_aside: bool = ..., operator_id: _Optional[str] = ..., subtask_index: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
 
 class StoodStill(_message.Message):
     __slots__ = ("allocation_id",)

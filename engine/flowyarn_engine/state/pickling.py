@@ -8,9 +8,11 @@ functions of this process, or with the job's others (`program_classes`).
 
 from __future__ import annotations
 
+import _compat_pickle
 import functools
 import io
 import pickle
+import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
@@ -24,9 +26,14 @@ from flowyarn.system.moved_modules import home_of
 #: to `system/moved_modules.py`.
 MOVED: Final[dict[tuple[str, str], tuple[str, str]]] = {}
 
-#: Python's modules with classes that records may have.
-_OF_DATA: Final = frozenset(
-    {"__main__", "collections", "fractions", "ipaddress", "pathlib", "types", "zoneinfo"}
+#: The classes of the standard library that records may have.
+_DATA_CLASSES: Final = re.compile(
+    r"(collections|fractions|ipaddress|pathlib|pathlib\._local|zoneinfo)\.[A-Z]\w+"
+    r"|collections\.defaultdict|types\.SimpleNamespace|__main__\..*"
+)
+#: flowyarn's packages whose classes occur in records and in state.
+_DATA_PACKAGES: Final = re.compile(
+    r"flowyarn\.(cep|common|datastream|records|table)\b.*|.*\.records"
 )
 
 #: Classes that this process's job pickled by value. `_index` maps "module:qualname" to the blob
@@ -72,17 +79,38 @@ def find_class(module: str, name: str) -> Any:
         ) from error
 
 
-def find_class_of_data(module: str, name: str) -> Any:
-    """The same for a text that may be somebody else's: the program's, or one that only holds data.
+def find_class_of_data(module: str, name: str, *, may_import: bool = True) -> Any:
+    """Return a class that a literal names: the program's own, or a library's data class.
 
-    With others of Python's classes such a text could do harm.
+    Args:
+        may_import: Whether a module may be imported, which runs its code. Pass False for a file
+            that another user may have written.
 
     Raises:
-        StateError: it is another one, or the program has none.
+        StateError: If the class does not exist or is not permitted.
     """
-    if module.partition(".")[0] in sys.stdlib_module_names - _OF_DATA:
+    _check_data_class(module, name)
+    is_loaded = module in sys.modules or _by_value(module, name) or f"{module}:{name}" in _index
+    if not (may_import or is_loaded or module.partition(".")[0] in sys.stdlib_module_names):
+        raise StateError(
+            f"the record has a class of the module {module!r}, which the program has not imported",
+            hint="import the module at the top of the program",
+        )
+    found = find_class(module, name)
+    # A module also exposes the classes that it has imported.
+    _check_data_class(str(getattr(found, "__module__", "builtins")), getattr(found, "__name__", ""))
+    return found
+
+
+def _check_data_class(module: str, name: str) -> None:
+    package = module.partition(".")[0]
+    if package in sys.stdlib_module_names or package in _compat_pickle.IMPORT_MAPPING:
+        is_data = bool(_DATA_CLASSES.fullmatch(f"{module}.{name}"))
+    else:
+        is_own = package in ("flowyarn", "flowyarn_engine")
+        is_data = not is_own or bool(_DATA_PACKAGES.fullmatch(module))
+    if not is_data or (module, name) in _compat_pickle.NAME_MAPPING:
         raise StateError(f"a record is no {module}.{name}")
-    return find_class(module, name)
 
 
 def _by_value(module: str, name: str) -> Any:

@@ -11,6 +11,7 @@ from typing import Any
 
 from flowyarn.datastream.time_domain import TimeDomain
 from flowyarn.records.batch import RecordBatch
+from flowyarn.records.failed_call import record_of
 from flowyarn.records.literals import read_literals, restored
 from flowyarn_engine.keys.groups import key_group, subtask_for_key_group
 from flowyarn_engine.operators.chain import Chain
@@ -50,7 +51,7 @@ def _is_mine(said: dict[str, Any], key: Any, number: int, task: TaskInfo) -> boo
 
 def _call(chain: Chain, operator_id: str, said: dict[str, Any], key: Any) -> None:
     method = said["function"][0].rpartition(".")[2]
-    first = restored(said["arguments"][0], find_class_of_data)
+    first = restored(record_of(said), find_class_of_data)
     if method == "on_timer":
         operator: Any = chain.operators[operator_id]
         domain = restored(said["arguments"][1]["attributes"]["domain"], find_class_of_data)

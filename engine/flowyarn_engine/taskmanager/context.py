@@ -124,9 +124,7 @@ class TaskOperatorContext:
         self.work_dir = services.work_dir
         self._services = services
         self._guard = guard
-        self._put_aside = PutAside(
-            task, operator_id, services.put_aside_max, services.clock.now_ms, services.send
-        )
+        self._put_aside = PutAside(self, services.put_aside_max, services.send)
 
     def user_code(self) -> AbstractContextManager[None]:
         """See OperatorContext."""
@@ -143,6 +141,10 @@ class TaskOperatorContext:
     def put_aside(self, operator: Operator[Any], checkpoint_id: int, error: Exception) -> bool:
         """See OperatorContext."""
         return self._put_aside.add(operator, checkpoint_id, error)
+
+    def flush_dead_letters(self) -> None:
+        """See OperatorContext."""
+        self._put_aside.flush()
 
     def warn(self, text: str) -> None:
         """See OperatorContext."""

@@ -9,10 +9,12 @@ nothing is done for a record that a function takes well, and state is as the fun
 from __future__ import annotations
 
 import dis
+import sys
 from types import CodeType, FrameType, TracebackType
 from typing import Any, Final
 
-from flowyarn.records.literals import is_text, plain
+from flowyarn.records.failed_call import record_of
+from flowyarn.records.literals import has_text, is_text, plain
 from flowyarn_engine.functions.callables import Place, callables_in, place_of_code
 from flowyarn_engine.operators.operator import Operator, TaskInfo
 from flowyarn_engine.state.backends import KeyedStateBackend
@@ -35,7 +37,13 @@ _STORES: Final = frozenset({"STORE_FAST", "STORE_DEREF", "DELETE_FAST", "DELETE_
 
 
 def failed_call(
-    error: BaseException, task: TaskInfo, operator_id: str, operator: Operator[Any], now_ms: int
+    error: BaseException,
+    task: TaskInfo,
+    operator_id: str,
+    operator: Operator[Any],
+    now_ms: int,
+    *,
+    replayable: bool = False,
 ) -> str | None:
     """The call that raised an error, as the text of a literal; None if it was none of the user's.
 
@@ -43,13 +51,14 @@ def failed_call(
         error: what was raised.
         task, operator_id, operator: where.
         now_ms: the time.
+        replayable: Keep the record complete, and return None if that is not possible.
     """
     trace, ours = users_call(error)
     if trace is None and ours is None:
         return None
     for values_max in _VALUES_MAX:
-        call = _Call(operator, values_max).told(trace, ours)
-        if call is None:
+        call = _Call(operator, values_max, replayable).told(trace, ours)
+        if call is None or (replayable and has_text([record_of(call), call.get("key")])):
             return None
         text = repr(
             {
@@ -65,9 +74,18 @@ def failed_call(
                 **call,
             }
         )
-        if len(text) <= TEXT_MAX:
+        if len(text) <= TEXT_MAX or (replayable and values_max == _VALUES_MAX[-1]):
             return text
     return None
+
+
+def parts_of(operator: Operator[Any]) -> dict[str, Any]:
+    """Return the contexts and similar arguments that an operator provides to a repeated call."""
+    return {
+        name: part
+        for name, part in vars(operator).items()
+        if type(part).__module__.startswith("flowyarn_engine.operators.")
+    }
 
 
 def _line_of(trace: TracebackType | None) -> tuple[str, int] | None:
@@ -87,20 +105,17 @@ class _Call:
     Args:
         operator: whose function it is.
         values_max: how much is kept of each thing, see `literals.plain`.
+        replayable: Whether the record, which is the first argument, is exempt from that limit.
     """
 
-    def __init__(self, operator: Operator[Any], values_max: int) -> None:
+    def __init__(self, operator: Operator[Any], values_max: int, replayable: bool) -> None:
         self._operator = operator
         self._values_max = values_max
+        self._failed_record = getattr(operator, "failed_record", None)
+        self._record_values_max = sys.maxsize if replayable else values_max
         blob = operator.context.blob
         self._roots = blob.spec, blob.keys
-        #: Contexts and similar arguments, which the operator provides again when the call is
-        #: repeated.
-        self._parts = {
-            name: part
-            for name, part in vars(operator).items()
-            if type(part).__module__.startswith("flowyarn_engine.operators.")
-        }
+        self._parts = parts_of(operator)
 
     def told(
         self, trace: TracebackType | None, ours: TracebackType | None
@@ -111,6 +126,11 @@ class _Call:
             told = self._of_frame(trace.tb_frame, ours)
         elif ours is not None:
             told = self._of_builtin(ours.tb_frame)
+        if told is not None and self._failed_record is not None:
+            # The first argument may be another value, for example that of a `functools.partial`.
+            record = self._plain_record(self._failed_record[1])
+            if told["arguments"][:1] != [record]:
+                told["record"] = record
         return None if told is None else {**told, **self._surroundings()}
 
     def _of_frame(self, frame: FrameType, ours: TracebackType | None) -> dict[str, Any]:
@@ -128,6 +148,9 @@ class _Call:
             held = _first(ours.tb_frame, _RECORD_NAMES)
             if held is not None:
                 positional[0], changed = held, changed - {names[0]}
+        if self._failed_record is not None:
+            passed, original = self._failed_record
+            positional = [original if value is passed else value for value in positional]
         kinds = code.co_flags
         end = code.co_argcount + code.co_kwonlyargcount
         keywords = {name: values.get(name) for name in code.co_varnames[code.co_argcount : end]}
@@ -138,7 +161,10 @@ class _Call:
         return {
             "function": place or (code.co_qualname, 0),
             "names": names,
-            "arguments": [self._plain(value) for value in positional],
+            "arguments": [
+                *map(self._plain_record, positional[:1]),
+                *map(self._plain, positional[1:]),
+            ],
             "keywords": {name: self._plain(value) for name, value in keywords.items()},
             "changed": sorted(changed),
             "attributes": attributes,
@@ -147,7 +173,7 @@ class _Call:
     def _held_by(self, owner: Any) -> dict[str, Any]:
         """What the function's object has gathered, as far as it is data alone."""
         held = {name: self._plain(value) for name, value in getattr(owner, "__dict__", {}).items()}
-        return {name: tree for name, tree in held.items() if "'$text'" not in repr(tree)}
+        return {name: tree for name, tree in held.items() if not has_text(tree)}
 
     def _is_method(self, place: Place) -> bool:
         functions = dict(callables_in(*self._roots))
@@ -158,7 +184,7 @@ class _Call:
         function, record = _first(frame, _FUNCTION_NAMES), _first(frame, _RECORD_NAMES)
         for place, known in callables_in(*self._roots):
             if known is function:
-                arguments = [self._plain(record)]
+                arguments = [self._plain_record(record)]
                 return {"function": place, "names": ("value",), "arguments": arguments}
         return None
 
@@ -192,6 +218,9 @@ class _Call:
             for name in (EVENT_TIMERS, PROCESSING_TIMERS)
         }
         return told
+
+    def _plain_record(self, record: Any) -> Any:
+        return plain(record, self._record_values_max, self._parts)
 
     def _plain(self, value: Any) -> Any:
         return plain(value, self._values_max, self._parts)

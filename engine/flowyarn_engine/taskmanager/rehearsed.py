@@ -18,30 +18,33 @@ import msgspec
 
 from flowyarn.connectors.files.filesystems import create_anew, join, write_all
 from flowyarn.records.batch import MAX_WATERMARK
+from flowyarn.system.read_only import blocked_effects, enter_read_only_mode
 from flowyarn_engine.graph.job_graph_pb2 import JobVertex
 from flowyarn_engine.graph.rehearsed import NOTES_SUFFIX, REHEARSAL_VARIABLE, Notes, Rehearsed
 from flowyarn_engine.operators.chain import Chain, ContextFactory, PartitionBinding
 from flowyarn_engine.operators.functions.function_operator import FunctionOperator
 from flowyarn_engine.operators.operator import CheckpointRequest, Operator, TaskInfo
 from flowyarn_engine.taskmanager.context import TaskOperatorContext
-from flowyarn_engine.taskmanager.effects import refuse_effects
 
 
 class _Process:
-    """What the subtasks of a process share. It is made once, since an audit hook stays for good.
+    """The CPU accounting that the subtasks of a process share.
 
     Attributes:
-        refused: what functions would have done.
-        ignored_s: the CPU time that is no cost of the job: that of the start, and of measuring.
+        ignored_s: The CPU time of start-up and measurement, which is not a cost of the job.
     """
 
-    def __init__(self, allowed: Sequence[str]) -> None:
-        os.environ[REHEARSAL_VARIABLE] = "1"
-        self.refused = refuse_effects(allowed)
+    def __init__(self) -> None:
         self.ignored_s = time.process_time()
 
 
 _process = cache(_Process)
+
+
+def prepare_process(settings: str) -> None:
+    """Enter read-only mode before any user code is loaded. `settings` is a `Rehearsed` as JSON."""
+    os.environ[REHEARSAL_VARIABLE] = "1"
+    enter_read_only_mode(msgspec.json.decode(settings, type=Rehearsed).allowed)
 
 
 class RehearsedContext(TaskOperatorContext):
@@ -84,7 +87,7 @@ class RehearsedChain(Chain):
         partitions: Sequence[PartitionBinding],
     ) -> None:
         rehearsed = msgspec.json.decode(said, type=Rehearsed)
-        self._process = _process(rehearsed.allowed)
+        self._process = _process()
         self._path = join(rehearsed.folder, f"{vertex.id}-{task.subtask_index}{NOTES_SUFFIX}")
         self._state_bytes: int | None = None
         super().__init__(vertex, load_blob, make_context, partitions)
@@ -127,7 +130,7 @@ class RehearsedChain(Chain):
             memory_bytes=resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024,
             state_bytes=self._state_bytes or 0,
             errors=dict(errors),
-            refused=dict(self._process.refused),
+            refused=blocked_effects(),
         )
         with create_anew(self._path) as file:
             write_all(file, msgspec.json.encode(notes))

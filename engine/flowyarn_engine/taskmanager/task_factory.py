@@ -111,6 +111,10 @@ class TaskFactory:
         self.job_dir = job_dir
         self.work_dir = work_dir
         self.configuration = dict(job.configuration)
+        if rehearsal := self.configuration.get(REHEARSED):
+            from flowyarn_engine.taskmanager.rehearsed import prepare_process
+
+            prepare_process(rehearsal)
         self.batch = job.batch
         options_of_job = Configuration(self.configuration)
         self.time_slice_ms = options_of_job.get(options.TIME_SLICE).to_seconds() * 1000

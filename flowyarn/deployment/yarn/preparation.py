@@ -134,16 +134,17 @@ class Preparation:
     def _sweep(self) -> None:
         """Remove old results, and folders of applications that could not do so (killed hard)."""
         remove_results(self._files, self.base, SystemClock().now_ms() - RESULTS_KEPT_MS)
-        for base in (self.base, skein_folder(self.hadoop)):
-            files = filesystem(base)
-            for application_id in application_folders(files, base):
-                if self._given_up:
-                    return
-                report = self.resource_manager.application(application_id)
-                # If YARN does not know the application, only folders in our own base folder are
-                # deleted: skein creates its folder before YARN gets the application.
-                if report.ended if report else base == self.base:
-                    ApplicationFolder(files, base, application_id).remove()
+        skein_base = skein_folder(self.hadoop)
+        for application_id in application_folders(self._files, self.base):
+            if self._given_up:
+                return
+            # An application that this ResourceManager does not know may run on another YARN
+            # cluster that shares the file system.
+            report = self.resource_manager.application(application_id)
+            if report is not None and report.ended:
+                # Other programs use skein too. Our own directory proves whose application this is.
+                ApplicationFolder(filesystem(skein_base), skein_base, application_id).remove()
+                ApplicationFolder(self._files, self.base, application_id).remove()
 
     def _say(self, text: str) -> None:
         """Show how something goes that somebody still waits for."""

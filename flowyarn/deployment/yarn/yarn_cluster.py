@@ -174,12 +174,17 @@ def failed_calls_of_ended(configuration: Mapping[str, str], job_id: str) -> byte
         configuration: of the client.
         job_id: the job's id, or the beginning of one.
     """
+    base = staging_folder(configuration)
+    return None if base is None else read_failed_calls(filesystem(base), base, job_id)
+
+
+def staging_folder(configuration: Mapping[str, str]) -> str | None:
+    """Return `flowyarn_folder`, or None if this machine has no Hadoop configuration."""
     try:
         hadoop = HadoopConfiguration.load(configuration=configuration)
     except ConfigurationError:
         return None
-    base = flowyarn_folder(Configuration(configuration), hadoop)
-    return read_failed_calls(filesystem(base), base, job_id)
+    return flowyarn_folder(Configuration(configuration), hadoop)
 
 
 def flowyarn_folder(configuration: Configuration, hadoop: HadoopConfiguration) -> str:

@@ -168,6 +168,8 @@ class FunctionOperator(Operator[S]):
         self.state_before: list[StateOfKey] | None = None
         #: The time of the record on which the function has failed, if it has one.
         self.failed_at_ms: int | None = None
+        #: The object on which the function has failed, and a copy from before the call.
+        self.failed_record: tuple[Any, Any] | None = None
         self._notes_state = False
         self._chunks: Iterator[RecordBatch] | None = None
         self._then: Callable[[], None] | None = None
@@ -242,6 +244,20 @@ class FunctionOperator(Operator[S]):
                 self.state_before = [msgspec_replace(one, value=own(one.value)) for one in states]
             yield step
 
+    def remembering_record(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        """Return a function that sets `failed_record` when it fails, for the dead-letter store."""
+        copy = self.own
+
+        def remembering(value: Any, *more: Any) -> Any:
+            original = copy(value)  # the function may change its argument before it fails
+            try:
+                return function(value, *more)
+            except Exception:
+                self.failed_record = value, original
+                raise
+
+        return remembering
+
     def put_aside(self, error: Exception, time_ms: int = NO_TIMESTAMP) -> bool:
         """Put the record aside on which a function has failed; whether that was done.
 
@@ -252,7 +268,12 @@ class FunctionOperator(Operator[S]):
         self.failed_at_ms = None if time_ms == NO_TIMESTAMP else time_ms
         restored_id = self.context.task.restored_checkpoint_id or 0
         checkpoint_id = max(self._cut_for, restored_id)
-        return self.puts_aside and self.context.put_aside(self, checkpoint_id, error)
+        # An error from elsewhere, such as a key selector, has no record to store.
+        has_record = self.failed_record is not None
+        try:
+            return has_record and self.context.put_aside(self, checkpoint_id, error)
+        finally:
+            self.failed_record = None
 
     @staticmethod
     def behind(batch: RecordBatch, index: int) -> RecordBatch:
@@ -289,6 +310,13 @@ class FunctionOperator(Operator[S]):
 
     def close(self) -> None:
         """Close the user's functions, if they were opened."""
+        try:
+            if self._opened and self.puts_aside:
+                self.context.flush_dead_letters()
+        finally:
+            self._close()
+
+    def _close(self) -> None:
         if self.sorted_input is not None:
             self.sorted_input.close()
         if self._backend is not None:
@@ -366,6 +394,8 @@ class FunctionOperator(Operator[S]):
 
     def snapshot(self, checkpoint: CheckpointRequest) -> Iterator[Piece]:
         """Take the state, after the functions had their say."""
+        if self.puts_aside:
+            self.context.flush_dead_letters()
         if self.context.batch:
             assert checkpoint.ended, "in BATCH mode only what sinks are to commit is in one"
             return iter(())

@@ -144,8 +144,10 @@ class RowProcessOperator(FunctionOperator[S]):
         self, batch: RecordBatch, call: Call | Sequence[Call], input_index: int
     ) -> Iterator[RecordBatch]:
         keys = self.keys_of(batch, input_index)
-        if not callable(call):
-            call = _call_of_either(*call)
+        if callable(call):
+            call = self._guarded(call)
+        else:
+            call = _call_of_either(*map(self._guarded, call))
         out = Chunk(batch.timestamps is not None, not self.only_reads)
         start = 0
         try:
@@ -167,6 +169,10 @@ class RowProcessOperator(FunctionOperator[S]):
             raise
         if out.rows or out.marks:
             yield out.take()
+
+    def _guarded(self, call: Call) -> Call:
+        """Wrap a function so that a failed call emits nothing and can be dead-lettered."""
+        return self.remembering_record(all_or_nothing(call)) if self.puts_aside else call
 
     def _end_key(self, out: Chunk) -> Iterator[RecordBatch]:
         """The records of a key are through: its time is over."""
@@ -240,10 +246,9 @@ class RowProcessOperator(FunctionOperator[S]):
         self, steps: Iterator[Any], holder: Any, call: Call, out: Chunk, in_event_time: bool
     ) -> Iterator[RecordBatch]:
         """The same; records on which the function fails are put aside, with all that they gave."""
-        whole = all_or_nothing(call)
         while True:
             try:
-                yield from self._call_all(steps, holder, whole, out, in_event_time)
+                yield from self._call_all(steps, holder, call, out, in_event_time)
                 return
             except Exception as error:
                 if not self.put_aside(error, self.row_context.time):
@@ -364,7 +369,7 @@ class RowProcessOperator(FunctionOperator[S]):
             out.with_timestamps()
         self.row_context.domain = domain
         steps = map(_STEP_OF_TIMER, chain([first], due))
-        on_timer = self.on_timer or _ignore_timer
+        on_timer = self._guarded(self.on_timer or _ignore_timer)
         yield from self._call_each(steps, self.keyed_backend(), on_timer, out, in_event_time)
 
     def emit_chunk(self, batch: RecordBatch) -> None:

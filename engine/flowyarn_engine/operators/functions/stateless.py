@@ -87,6 +87,8 @@ class _RowFunctionOperator(FunctionOperator[S]):
     def results(self, batch: RecordBatch, function: Callable[[Any], Any], out: list[Any]) -> None:
         """Add a function's result for every record; those before one that fails are there."""
         append, copies = out.append, not self.only_reads
+        if self.puts_aside:
+            function = self.remembering_record(function)
         rows, keys = batch.rows(), self.keys_to_set(batch)
         if keys is None and not copies:
             for row in rows:
@@ -205,11 +207,11 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
 
         The user's may keep them too, and change them later.
         """
-        rows, passes = list(batch.rows()), self.function
+        rows, function = list(batch.rows()), self.function
         index = count()
 
         def filter_and_keep(row: Any) -> Any:
-            verdict = passes(row)
+            verdict = function(row)
             if verdict:
                 rows[next(index)] = own(row)
             else:
@@ -270,7 +272,7 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
         self, steps: Iterator[_Step], sets_key: bool, out: Chunk
     ) -> Iterator[RecordBatch]:
         """What the records give on which the function does not fail."""
-        function, time = all_or_nothing(self.function), NO_TIMESTAMP
+        function, time = self.remembering_record(all_or_nothing(self.function)), NO_TIMESTAMP
 
         def noting_time() -> Iterator[_Step]:
             nonlocal time

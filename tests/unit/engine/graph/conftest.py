@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from flowyarn.connectors.collection import CollectionSource
 from flowyarn.datastream.executor import Pipeline
 from flowyarn.datastream.operator_specs import (
     LegacySinkSpec,
@@ -23,7 +24,7 @@ from flowyarn_engine.graph import build_stream_graph
 
 
 def source(name, **said):
-    return OperatorTransformation(name=name, spec=SourceSpec(source=None), **said)
+    return OperatorTransformation(name=name, spec=SourceSpec(source=CollectionSource([])), **said)
 
 
 def step(name, *inputs, **said):

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
 
+from flowyarn.config import options
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph, JobVertex, OperatorDescriptor
 from flowyarn_engine.jobmanager.failed_calls import CALLS_MAX, JOBS_MAX, FailedCalls, archive_of
 from flowyarn_engine.rpc.control_pb2 import FailedCall
@@ -22,16 +24,9 @@ def job(number: int = 0, parallelism: int = 2) -> JobGraph:
     return JobGraph(job_id=f"{number:032x}", name="a", blobs=["b"], vertices=[vertex])
 
 
-def aside(checkpoint_id: int, number: int, subtask: int = 0) -> FailedCall:
-    """A record that was put aside; number 0: the subtask begins at that checkpoint."""
-    return FailedCall(
-        text=f"{checkpoint_id}.{number}" if number else "",
-        put_aside=True,
-        operator_id="f" * 32,
-        subtask_index=subtask,
-        checkpoint_id=checkpoint_id,
-        number=number,
-    )
+def count(number: int, subtask: int) -> FailedCall:
+    """Return a subtask's report of the number of its dead-letter records."""
+    return FailedCall(put_aside=True, operator_id="f" * 32, subtask_index=subtask, number=number)
 
 
 def test_the_last_calls_of_the_last_jobs_are_kept(run_folder: Path) -> None:
@@ -47,22 +42,18 @@ def test_the_last_calls_of_the_last_jobs_are_kept(run_folder: Path) -> None:
     assert archive_of(job().job_id) is None and archive_of(job(3).job_id) is not None
 
 
-def test_what_comes_again_after_a_checkpoint_does_not_count_twice(run_folder: Path) -> None:
-    calls = FailedCalls({"b": b"blob"}.get)
-    assert calls.add(job(), aside(0, 0)) == 0 and not run_folder.joinpath(job().job_id).exists()
-    for call in (aside(0, 1), aside(1, 1), aside(1, 2), aside(2, 1), aside(1, 1, subtask=1)):
-        count = calls.add(job(), call)
-    assert count == 5
-    assert calls.add(job(), aside(1, 0)) == 2, "that of checkpoint 0, and the other subtask's"
-    later = FailedCalls({}.get)  # the next JobManager on this machine
-    assert later.add(job(), aside(1, 1)) == 3
-    kept = [path.read_text() for path in (run_folder / job().job_id / "put-aside").iterdir()]
-    assert sorted(kept) == ["0.1", "1.1", "1.1"]
+def test_dead_letter_count_sums_the_last_reports_of_current_subtasks(
+    run_folder: Path, tmp_path: Path
+) -> None:
+    def graph(parallelism: int) -> JobGraph:
+        graph = job(parallelism=parallelism)
+        graph.configuration[options.FAILED_RECORDS_DIR.key] = str(tmp_path / "records")
+        graph.configuration[options.CHECKPOINT_PERMISSIONS.key] = "700"
+        return graph
 
-
-def test_of_subtasks_that_are_gone_records_come_again_too(run_folder: Path) -> None:
     calls = FailedCalls({"b": b"blob"}.get)
-    for subtask in range(3):
-        assert calls.add(job(parallelism=3), aside(1, 1, subtask)) == subtask + 1
-    assert calls.add(job(parallelism=2), aside(1, 0)) == 1, "that of subtask 1"
-    assert calls.add(job(parallelism=2), aside(1, 0, subtask=1)) == 0
+    assert calls.add(graph(3), count(0, 0)) == 0 and not run_folder.joinpath(job().job_id).exists()
+    assert [calls.add(graph(3), count(2, subtask)) for subtask in range(3)] == [2, 4, 6]
+    assert calls.add(graph(3), count(1, 0)) == 5, "a restart has retracted one record"
+    assert calls.add(graph(2), count(3, 0)) == 5, "subtask 0 took over the records of subtask 2"
+    asyncio.run(calls.close(60))

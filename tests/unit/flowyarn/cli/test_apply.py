@@ -17,7 +17,7 @@ from flowyarn.deployment.applied_jobs.versions import Version
 def test_changed_jobs_are_rehearsed(monkeypatch: pytest.MonkeyPatch) -> None:
     tried = []
 
-    def rehearsed(program, cluster, yarn, against):  # type: ignore[no-untyped-def]
+    def rehearsed(program, cluster, yarn, against, allowed):  # type: ignore[no-untyped-def]
         tried.append((program.program, dict(cluster.properties), against))
         return int(program.program == "a.py")
 
@@ -31,5 +31,5 @@ def test_changed_jobs_are_rehearsed(monkeypatch: pytest.MonkeyPatch) -> None:
         return Change(name, Action.UPGRADE, "program has changed", job)
 
     changes = [upgrade("a"), upgrade("b"), Change("c", Action.START, "new")]
-    assert _rehearse(changes, specs, ClusterOptions(), YarnOptions()) == 1
+    assert _rehearse(changes, specs, ClusterOptions(), YarnOptions(), ()) == 1
     assert tried == [("a.py", {"k": "a"}, "id a"), ("b.py", {"k": "b"}, "id b")]

@@ -154,6 +154,6 @@ def test_a_mask_keeps_what_is_equal() -> None:
     state = {"4929-1": [Row(card="4929-2", n=1)], "card": 7}
     masked = restored(mask.put_on({"record": plain(record), "state": plain([state])}), find_class)
     assert masked["record"]["of"] == {"card": "card-2", "limit": 1.0}
-    assert masked["state"] == [{"card-1": [Row(card="card-2", n=1)], "card": 2}]
-    assert mask.put_on_text("no 4929-1 below 200.0") == "no card-1 below 1"
+    assert masked["state"] == [{"card-1": [Row(card="card-2", n=1)], "card": 4}]
+    assert mask.put_on_text("no 4929-1 below 200.0") == "no card-1 below 1.0"
     assert mask.met == {"card", "limit", "owner"} and "Point" not in repr(masked)

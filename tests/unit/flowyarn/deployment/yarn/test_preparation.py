@@ -78,21 +78,24 @@ def test_results_are_kept_for_a_week(tmp_path: Path) -> None:
 
 
 def test_folders_of_applications_that_were_killed_are_removed(yarn: Any, tmp_path: Path) -> None:
-    for number, state in ((1, "KILLED"), (2, "RUNNING")):
+    for number, state in ((1, "KILLED"), (2, "RUNNING"), (4, "KILLED")):
         one = {"id": f"application_1_000{number}", "state": state, "user": "me", "queue": "root"}
         yarn.answers[f"/apps/{one['id']}"] = {"app": one}
     home = tmp_path / "user/me"
     for folder in (".flowyarn", ".skein"):
         for number in (1, 2, 3):
             (home / folder / f"application_1_000{number}").mkdir(parents=True)
+    (home / ".skein" / "application_1_0004").mkdir()
     prepared = Preparation(VALUES)
     prepared._sweep()
     prepared.close()
     left = sorted(str(one.relative_to(home)) for one in home.glob("*/application*"))
     assert left == [
         ".flowyarn/application_1_0002",
+        ".flowyarn/application_1_0003",  # it may run on another YARN cluster
         ".skein/application_1_0002",
-        ".skein/application_1_0003",  # it is being submitted: YARN does not know it yet
+        ".skein/application_1_0003",
+        ".skein/application_1_0004",  # another program has submitted it
     ]
 
 

@@ -88,6 +88,7 @@ nav:
           - guides/slow-jobs.md
           - guides/debugging.md
           - guides/rehearsing.md
+          - guides/read-only-mode.md
           - guides/monitoring.md
           - guides/security.md
       - Clusters:

@@ -17,7 +17,7 @@ from kafka_server import KafkaServer
 from ports import free_port
 from run_directory import scratch_directory
 from server_pool import ServerPool
-from services import SearchServer, Service
+from services import SearchServer, Service, service_folder
 from standalone import StandaloneCluster
 
 from flowyarn.datastream import DataStream, StreamExecutionEnvironment
@@ -231,3 +231,11 @@ def bucket() -> Iterator[str]:
         filesystem("s3://tests").mkdir("tests")
         yield "s3://tests"
     server.stop()
+
+
+@pytest.fixture
+def server_directory() -> Iterator[Path]:
+    """A directory in which a test server, which runs as another user, can create files."""
+    with service_folder() as path:
+        path.chmod(0o777)
+        yield path

@@ -57,5 +57,5 @@ def test_by_ticket_and_by_token(
     assert new_token(Metastore(settings, keytab), "flow").identifier != token.identifier
     changed = Credentials((type(token)(**{**vars(token), "password": b"guessed"}),))
     (tmp_path / "tokens").write_bytes(changed.to_bytes())
-    with pytest.raises(AuthenticationError, match="does not believe who this is"):
+    with pytest.raises(AuthenticationError, match="authentication with the Hive Metastore failed"):
         Metastore(settings).databases()

@@ -260,7 +260,7 @@ def test_a_token_ends_unless_the_job_manager_keeps_it_good(
         (tmp_path / "asking").write_bytes(Credentials((token,)).to_bytes())
         environ = {**os.environ, FILE_VARIABLE: str(tmp_path / "asking")}
         done = subprocess.run([sys.executable, "-c", ASKING], env=environ, capture_output=True)
-        assert done.returncode == 0 or b"does not believe who this is" in done.stderr, done.stderr
+        assert done.returncode == 0 or b"authentication with the Hive" in done.stderr, done.stderr
         return done.returncode == 0
 
     async def outlive_a_younger_token() -> None:

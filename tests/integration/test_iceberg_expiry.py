@@ -48,7 +48,8 @@ def grow(loader: TableLoader, *numbers: int) -> list[int]:
 
 def expire_at(table: Table, now_ms: int) -> list[int]:
     """The snapshots that are left at a time."""
-    expire(table, Retention.of(table.properties, "the table"), now_ms)
+    properties = {"flowyarn.expire-snapshots": "true", **table.properties}
+    expire(table, Retention.of(properties, "the table"), now_ms)
     return [one.snapshot_id for one in table.refresh().snapshots()]
 
 

@@ -224,9 +224,11 @@ def hive(metastore: MetastoreServer) -> TableEnvironment:
 
 @pytest.mark.parametrize("catalog", ["hive", "ice"])
 def test_drop_database_keeps_the_files_of_a_moved_table(
-    catalog: str, hive: TableEnvironment, metastore: MetastoreServer, tmp_path: Path
+    catalog: str, hive: TableEnvironment, metastore: MetastoreServer, server_directory: Path
 ) -> None:
-    staging, live = [metastore.new_database(tmp_path / name) for name in ("staging", "live")]
+    staging, live = [
+        metastore.new_database(server_directory / name) for name in ("staging", "live")
+    ]
     hive.execute_sql(f"CREATE TABLE ice.{staging}.t (id BIGINT)")
     hive.execute_sql(f"INSERT INTO ice.{staging}.t VALUES (1)")
     hive.execute_sql(f"ALTER TABLE ice.{staging}.t RENAME TO ice.{live}.t")
@@ -235,9 +237,9 @@ def test_drop_database_keeps_the_files_of_a_moved_table(
 
 
 def test_hive_table_does_not_adopt_the_files_of_a_renamed_table(
-    hive: TableEnvironment, metastore: MetastoreServer, tmp_path: Path
+    hive: TableEnvironment, metastore: MetastoreServer, server_directory: Path
 ) -> None:
-    database = metastore.new_database(tmp_path)
+    database = metastore.new_database(server_directory)
     hive.execute_sql(f"CREATE TABLE ice.{database}.t (id BIGINT)")
     hive.execute_sql(f"INSERT INTO ice.{database}.t VALUES (1)")
     hive.execute_sql(f"ALTER TABLE ice.{database}.t RENAME TO ice.{database}.renamed")
@@ -249,9 +251,9 @@ def test_hive_table_does_not_adopt_the_files_of_a_renamed_table(
 
 
 def test_metastore_table_cannot_make_the_kafka_client_run_a_command(
-    hive: TableEnvironment, metastore: MetastoreServer, tmp_path: Path
+    hive: TableEnvironment, metastore: MetastoreServer, server_directory: Path
 ) -> None:
-    database = metastore.new_database(tmp_path)
+    database = metastore.new_database(server_directory)
     hive.execute_sql(f"CREATE TABLE hive.{database}.t (id BIGINT) WITH ('connector' = 'print')")
     table = metastore.client.table(database, "t")
     assert table is not None and table.parameters is not None

@@ -171,7 +171,7 @@ def test_changes_that_are_gone_are_told(reader: Reader) -> None:
     elsewhere = start._replace(position=position._replace(system="1"))
     with pytest.raises(InputLostError, match="is not the server that the job has read so far"):
         logged(database, elsewhere, 1)
-    database.release()
+    database.release(start)
     with pytest.raises(InputLostError, match=r"changes since .* are lost: .* was dropped"):
         logged(database, start, 1)
 

@@ -122,8 +122,9 @@ def test_inspecting_command_leaves_system_unchanged(
     request: pytest.FixtureRequest,
     tmp_path: Path,
 ) -> None:
-    (tmp_path / "data").mkdir()
-    system = SYSTEMS[names[0]][1](server and request.getfixturevalue(server), tmp_path / "data")
+    data = request.getfixturevalue("server_directory") if server else tmp_path / "data"
+    data.mkdir(exist_ok=True)
+    system = SYSTEMS[names[0]][1](server and request.getfixturevalue(server), data)
     inspector.write(sql_program(system))
     before = system.contents()
     if command == "explain":

@@ -48,8 +48,10 @@ def quiet_console(browser: Browser) -> Iterator[None]:
     """The page made no mistake, and tried nothing that its security policy refuses."""
     browser.resize(1280)
     yield
-    assert browser.complaints() == []
     assert browser.run("return window.hacked === undefined")
+    browser.open("about:blank")
+    # The page keeps polling between the end of a test's own server and this point.
+    assert [text for text in browser.complaints() if "ERR_CONNECTION_REFUSED" not in text] == []
 
 
 class Site:
@@ -231,6 +233,7 @@ def test_an_address_that_is_broken_leads_somewhere(
 ) -> None:
     browser.open(f"{site.url}/#/{address}")
     browser.find("h1", "Not here") if "jobs" in address else browser.find(".tile", "TaskManagers")
+    browser.open("about:blank")  # ends requests whose 400 would come after the test
     assert all("400" in one for one in browser.complaints()), "chromium tells of each 400"
 
 

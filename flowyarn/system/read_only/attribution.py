@@ -7,11 +7,15 @@ the code that started it, and everything else counts as user code.
 
 from __future__ import annotations
 
+import asyncio
+import functools
 import os
+import sys
 import sysconfig
 import threading
+from contextvars import ContextVar, copy_context
 from types import FrameType
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 #: Modules that call user code and have no effects of their own. An installed package that they
@@ -64,6 +68,23 @@ class Caller(NamedTuple):
 
 _UNKNOWN: Final = Caller("a thread", "no Python caller")
 _thread_origins: WeakKeyDictionary[threading.Thread, Caller | None] = WeakKeyDictionary()
+#: The origin of a coroutine that another thread has handed to an event loop, as a 1-tuple.
+_coroutine_origin: ContextVar[tuple[Caller | None]] = ContextVar("coroutine_origin")
+
+
+def track_shared_event_loops() -> None:
+    """Attribute a coroutine to the code that submits it. fsspec runs all of them on one thread."""
+    submit = asyncio.run_coroutine_threadsafe
+
+    @functools.wraps(submit)
+    def submit_with_origin(*arguments: Any, **keywords: Any) -> Any:
+        context = copy_context()
+        context.run(_coroutine_origin.set, (user_caller(sys._getframe(1)),))
+        return context.run(submit, *arguments, **keywords)
+
+    asyncio.run_coroutine_threadsafe = submit_with_origin
+    # No user code has run yet.
+    _thread_origins.update(dict.fromkeys(set(threading.enumerate()) - {threading.main_thread()}))
 
 
 def record_thread_start(thread: threading.Thread, frame: FrameType) -> None:
@@ -94,7 +115,7 @@ def user_caller(frame: FrameType | None) -> Caller | None:
         frame = frame.f_back
     if user_frame is not None:
         return _caller(user_frame, is_import)
-    return _thread_origins.get(threading.current_thread(), _UNKNOWN)
+    return _coroutine_origin.get((_thread_origins.get(threading.current_thread(), _UNKNOWN),))[0]
 
 
 def _caller(frame: FrameType, is_import: bool) -> Caller:

@@ -12,7 +12,11 @@ from typing import Any, Final
 
 from flowyarn.errors import ReadOnlyError
 from flowyarn.system.read_only import EVERYTHING, allow_hint
-from flowyarn.system.read_only.attribution import record_thread_start, user_caller
+from flowyarn.system.read_only.attribution import (
+    record_thread_start,
+    track_shared_event_loops,
+    user_caller,
+)
 
 #: The number of distinct blocked effects that are reported.
 _BLOCKED_MAX: Final = 10
@@ -63,6 +67,7 @@ class Guard:
             if event in handlers:
                 handlers[event](*arguments)
 
+        track_shared_event_loops()
         sys.addaudithook(hook)
 
     def allows(self, target: str) -> bool:

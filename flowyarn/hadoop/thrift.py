@@ -231,8 +231,10 @@ def _write_struct(out: bytearray, value: Struct) -> None:
     out.append(_STOP)
 
 
-def _skip(reader: _Reader, code: int) -> None:
+def _skip(reader: _Reader, code: int, depth: int = 0) -> None:
     """Read a value of any type."""
+    if depth > 64:  # the limit of Apache Thrift
+        raise ThriftError("a value that is nested too deeply")
     sizes = {2: 1, 3: 1, 4: 8, 6: 2, 8: 4, 10: 8}
     if code in sizes:
         reader.take(sizes[code])
@@ -241,12 +243,12 @@ def _skip(reader: _Reader, code: int) -> None:
     elif code == _STRUCT:
         while inner := reader.take(1)[0]:
             reader.take(2)
-            _skip(reader, inner)
+            _skip(reader, inner, depth + 1)
     elif code in (13, 14, 15):
         codes = reader.take(2 if code == 13 else 1)
         for _ in range(reader.size()):
             for inner in codes:
-                _skip(reader, inner)
+                _skip(reader, inner, depth + 1)
     else:
         raise ThriftError(f"a value of an unknown type {code}")
 

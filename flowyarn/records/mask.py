@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from flowyarn.errors import InputError
 from flowyarn.records.literals import restored
 
 #: A shorter value is replaced only where it is the whole value, since it would match everywhere.
@@ -157,7 +158,10 @@ def _is_tagged(tree: dict[Any, Any]) -> bool:
 def _scalars(tree: Any, fields: frozenset[str], *, with_field_names: bool = True) -> Iterator[Any]:
     """Yield the strings, bytes and numbers in literals, including those in Arrow data."""
     if type(tree) is dict and "$arrow" in tree:
-        tree = restored({**tree, "as": "pyarrow.Table"}).to_pydict()
+        try:
+            tree = restored({**tree, "as": "pyarrow.Table"}).to_pydict()
+        except (ValueError, OSError) as error:
+            raise InputError(f"cannot mask damaged Arrow data: {error}") from error
         names = [value for value in _scalars(tree, frozenset()) if type(value) is str]
         if not fields.isdisjoint(names):  # a column, a nested field or an index label
             yield _MASKED_COLUMN

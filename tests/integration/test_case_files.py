@@ -146,3 +146,8 @@ def test_mask_writes_no_test_whose_result_has_the_value(tmp_path: Path) -> None:
     options = ("--case", tmp_path / "case", "--mask", "value", "--test", tmp_path / "test.py")
     assert "cannot be replaced" in flow("debug", *options, tmp_path / "job.py", code=1)
     assert not (tmp_path / "test.py").exists()
+
+
+def test_mask_rejects_damaged_arrow_data() -> None:
+    with pytest.raises(InputError, match="damaged Arrow data"):
+        masked({"secret": CARD}, key={"$arrow": "x", "as": "pyarrow.Table"})

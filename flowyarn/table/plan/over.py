@@ -20,7 +20,7 @@ from flowyarn.table.plan.expressions import Constant, Expression, Reference, rew
 from flowyarn.table.plan.grouping import BoundAggregate, bound_aggregate
 from flowyarn.table.plan.ordering import Frame, Order, OverAggregate, Rank
 from flowyarn.table.plan.relations import Relation
-from flowyarn.table.plan.type_rules import FLOATS, NUMBERS
+from flowyarn.table.plan.type_rules import FLOATS, NUMBERS, can_cast
 from flowyarn.table.sql.nodes import Call, Cast, FrameBound, Literal, Over, SortItem
 from flowyarn.table.sql.nodes import Frame as FrameNode
 from flowyarn.table.sql.tokens import SqlText
@@ -209,6 +209,13 @@ def _function(node: Call, binder: ExpressionBinder) -> BoundAggregate:
         if not isinstance(count, Constant) or type(count.value) is not int or count.value < 0:
             raise binder.text.error(f"{node.name} needs a whole number", node.position)
     if len(arguments) == 3:
+        value, default = arguments[0].data_type, arguments[2].data_type
+        if value.name == "NULL" or not can_cast(default, value):
+            raise binder.text.error(
+                f"the default value of {node.name} has type {default}, not {value}",
+                node.position,
+                "CAST both to the same type",
+            )
         arguments[2] = adapted(arguments[2], arguments[0].data_type)
     data_type = result_type([argument.data_type for argument in arguments])
     return BoundAggregate(node.name, tuple(arguments), data_type, False, None)

@@ -33,7 +33,7 @@ from flowyarn.table.sql.nodes import (
     TableName,
     Word,
 )
-from flowyarn.table.sql.reader import RESERVED, TokenReader
+from flowyarn.table.sql.reader import DECIMAL_DIGITS_MAX, RESERVED, TokenReader
 from flowyarn.table.sql.tokens import TokenKind
 
 if TYPE_CHECKING:
@@ -288,6 +288,8 @@ class ExpressionParser(TokenReader):
 
     def _written_number(self) -> Node:
         token = self.advance()
+        if len(token.text) > DECIMAL_DIGITS_MAX:
+            raise self.source.error("the number has too many digits", token.position)
         if "e" in token.text.lower():
             return _number(float(token.text), token.position)
         value = Decimal(token.text) if "." in token.text else int(token.text)

@@ -149,7 +149,9 @@ class QueryParser(ExpressionParser):
         while not inner.ended:
             name = inner.name(any_word=True).upper()
             if name == "STATE_TTL":
-                hints.ttls.update(inner.options())
+                for table, ttl in dict(inner.options()).items():
+                    self._duration_ms(ttl, token.position)
+                    hints.ttls[table] = ttl
             elif name == "LOOKUP":
                 self._lookup_hint(dict(inner.options()), hints, token.position)
             elif name in _STRATEGIES:
@@ -175,8 +177,14 @@ class QueryParser(ExpressionParser):
                 raise self.source.error(f"{key} is {value}, not {options[key]!r}", position)
         if not options["max-attempts"].isdecimal():
             raise self.source.error("max-attempts is a number", position)
-        delay_ms = parse_duration(options["fixed-delay"]).to_millis()
+        delay_ms = self._duration_ms(options["fixed-delay"], position)
         found.retries[options["table"]] = int(options["max-attempts"]), delay_ms
+
+    def _duration_ms(self, text: str, position: int) -> int:
+        try:
+            return parse_duration(text).to_millis()
+        except ValueError as error:
+            raise self.source.error(str(error), position) from None
 
     def _item(self) -> SelectItem:
         position = self.token.position

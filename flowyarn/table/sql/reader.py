@@ -70,6 +70,9 @@ RESERVED: Final = frozenset(
     ]
 )
 
+_INTEGER_DIGITS_MAX: Final = 19
+#: The largest precision of DECIMAL that PostgreSQL allows, and so the largest one in a catalog.
+DECIMAL_DIGITS_MAX: Final = 1000
 _PLAIN_TYPES: Final[dict[str, Callable[[], DataType]]] = {
     "BOOLEAN": DataTypes.BOOLEAN,
     "TINYINT": DataTypes.TINYINT,
@@ -182,6 +185,8 @@ class TokenReader:
         """A whole number."""
         if self.token.kind is not TokenKind.NUMBER or not self.token.text.isdecimal():
             self.fail("a whole number")
+        if len(self.token.text) > _INTEGER_DIGITS_MAX:
+            raise self.source.error("the number is too large", self.token.position)
         return int(self.advance().text)
 
     def name(self, *, any_word: bool = False) -> str:
@@ -260,6 +265,12 @@ class TokenReader:
             if not self.at("("):
                 return DataTypes.DECIMAL(10, 0)
             precision, scale = [*self.in_brackets(lambda: self.several(self.integer)), 0][:2]
+            if not (1 <= precision <= DECIMAL_DIGITS_MAX and scale <= precision):
+                raise self.source.error(
+                    f"DECIMAL({precision}, {scale}) is not a valid type",
+                    start.position,
+                    f"the precision is 1 to {DECIMAL_DIGITS_MAX}, and the scale is at most that",
+                )
             return DataTypes.DECIMAL(precision, scale)
         if name == "ARRAY":
             return DataTypes.ARRAY(self._element_types(1)[0])

@@ -15,6 +15,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from flowyarn.connectors.cdc.mysql.values import decimal_type
+from flowyarn.errors import InputError
 
 _SMALL_OBJECT: Final = 0
 _LARGE_OBJECT: Final = 1
@@ -36,8 +37,17 @@ _PLAIN_DIGITS_MAX: Final = 15
 
 
 def read_json(data: bytes) -> str:
-    """The text of a JSON value. An empty one stands for null."""
-    return "".join(_value(data, data[0], 1)) if data else "null"
+    """The text of a JSON value. An empty one stands for null.
+
+    Raises:
+        InputError: If the value is damaged.
+    """
+    try:
+        return "".join(_value(data, data[0], 1)) if data else "null"
+    except (LookupError, ValueError, ArithmeticError, RecursionError, struct.error) as error:
+        raise InputError(
+            "the binary log contains a damaged JSON value", detail=type(error).__name__
+        ) from error
 
 
 def _value(data: bytes, type_code: int, at: int) -> Iterator[str]:
@@ -52,7 +62,8 @@ def _value(data: bytes, type_code: int, at: int) -> Iterator[str]:
     elif type_code == _STRING:
         yield _quoted(_sized(data, at))
     else:
-        assert type_code == _OPAQUE, f"JSON has no type {type_code}"
+        if type_code != _OPAQUE:
+            raise ValueError(f"unknown JSON type {type_code}")
         yield _opaque(data[at], _sized(data, at + 1))
 
 

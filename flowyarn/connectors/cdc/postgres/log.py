@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import struct
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -119,7 +120,14 @@ class PostgresLog(Log):
         for _ in range(_MESSAGES_MAX):
             message = stream.read()
             if message is not None:
-                self._take(message, changes)
+                try:
+                    self._take(message, changes)
+                except (LookupError, ValueError, struct.error) as error:
+                    raise InputError(
+                        f"cannot decode a replication message from {self._server.address}",
+                        detail=f"message type {message[:1]!r}: {type(error).__name__}",
+                        hint="check that the replication slot uses the pgoutput plug-in",
+                    ) from error
                 if len(changes) >= BLOCK_CHANGES:
                     break
             elif changes or not stream.wait(_WAIT_S):

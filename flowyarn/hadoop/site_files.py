@@ -2,29 +2,68 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import os
+from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import Final
+from urllib.parse import unquote, urlsplit
 from xml.etree import ElementTree
 
 from flowyarn.errors import ConfigurationError
 
+_INCLUDE: Final = "{http://www.w3.org/2001/XInclude}include"
+_FALLBACK: Final = "{http://www.w3.org/2001/XInclude}fallback"
+
 
 def read(path: Path) -> dict[str, str]:
-    """The keys of a file and their values, as written.
+    """Return the properties of a file and of the files that it includes with `xi:include`.
+
+    Variables in the values are not expanded.
 
     Raises:
-        ConfigurationError: it cannot be read, or is no such file.
+        ConfigurationError: If a file cannot be read or parsed.
     """
+    return dict(_properties(_parse(path), (path,)))
+
+
+def has_includes(path: Path) -> bool:
+    """Return whether a file exists and uses `xi:include`."""
+    return path.is_file() and _parse(path).find(f".//{_INCLUDE}") is not None
+
+
+def _parse(path: Path) -> ElementTree.Element:
     try:
-        root = ElementTree.parse(path).getroot()
+        return ElementTree.parse(path).getroot()
     except (OSError, ElementTree.ParseError) as error:
         raise ConfigurationError(f"{path} cannot be read", detail=str(error)) from error
-    values = {}
-    for element in root.iter("property"):
+
+
+def _properties(element: ElementTree.Element, files: tuple[Path, ...]) -> Iterator[tuple[str, str]]:
+    """Yield the properties below an element. `files` ends with its file, after the includers."""
+    if element.tag == "property":
         key, value = element.findtext("name"), element.findtext("value")
         if key and value is not None:
-            values[key.strip()] = value.strip()
-    return values
+            yield key.strip(), value.strip()
+    elif element.tag == _INCLUDE:
+        yield from _included(element, files)
+    else:
+        for child in element:
+            yield from _properties(child, files)
+
+
+def _included(element: ElementTree.Element, files: tuple[Path, ...]) -> Iterator[tuple[str, str]]:
+    href = element.get("href", "")
+    url = urlsplit(href)
+    path = files[-1].parent / (unquote(url.path) if url.scheme else href)
+    fallback = element.find(_FALLBACK)
+    if url.scheme not in ("", "file") or path.resolve() in map(Path.resolve, files):
+        raise ConfigurationError(
+            f"{files[-1]} cannot include {href!r}",
+            hint="xi:include must name a local file, and must not form a cycle",
+        )
+    if fallback is not None and not os.access(path, os.R_OK):
+        return _properties(fallback, files)
+    return _properties(_parse(path), (*files, path))
 
 
 def content(values: Mapping[str, str]) -> bytes:

@@ -25,7 +25,7 @@ from flowyarn.errors import FlowyarnError, UsageError
 from flowyarn.system.read_only import EVERYTHING, with_absolute_paths
 
 if TYPE_CHECKING:
-    from flowyarn.deployment.applied_jobs.changes import Change, Wanted
+    from flowyarn.deployment.applied_jobs.changes import Change, Found, Wanted
     from flowyarn.deployment.applied_jobs.manifest import JobSpec, Manifest
     from flowyarn.deployment.upgrades import Submission, Upgrades
 
@@ -87,6 +87,7 @@ def apply(
         exempt = allowed if dry_run or rehearse else (EVERYTHING,)
         built = _build_all(manifest, manifest.jobs, cluster, yarn, Path(scratch, "plan"), exempt)
         found = list(found_jobs(rest, manifest.name))
+        found += _from_earlier_applications(manifest, found, cluster, yarn)
         changes = decide([wanted for wanted, _ in built.values()], found, prune=prune)
         click.echo("\n".join(describe(changes)))
         if dry_run:
@@ -108,6 +109,27 @@ def apply(
                 error.message = f"{change.name}: {error.message}"
                 say(describe_error(error, verbose=cluster.verbose))
     return 1 if failed else 0
+
+
+def _from_earlier_applications(
+    manifest: Manifest, known: Sequence[Found], cluster: ClusterOptions, yarn: YarnOptions
+) -> list[Found]:
+    """Return what other YARN applications ran last for the entries that are not running here."""
+    from msgspec.structs import replace as replace_fields
+
+    from flowyarn.cli.targets import yarn_cluster
+    from flowyarn.deployment.applied_jobs.found_jobs import recorded_jobs
+
+    session = yarn_cluster(cluster, yarn)
+    if session is None:
+        return []
+    names = {job.name for job in known if not job.status.is_terminal_state()}
+    specs = [
+        replace_fields(spec, configuration={**spec.configuration, **cluster.properties})
+        for spec in manifest.jobs
+        if spec.name not in names
+    ]
+    return list(recorded_jobs(session, manifest.name, specs))
 
 
 def _build_all(

@@ -46,7 +46,11 @@ def list_jobs(
         client = cluster_client(cluster, yarn)
         if not as_json:
             click.echo("Waiting for response...")
-        jobs = client.get("/jobs/overview")["jobs"]
+        overview = client.get("/jobs/overview")
+        jobs = overview["jobs"]
+        if not as_json and (restarts := overview.get("jobmanager-restarts")):
+            times = "once" if restarts == 1 else f"{restarts} times"
+            click.echo(f"The JobManager was restarted {times}; `flow logs` shows why.")
     except ClusterError:
         if not archived:
             raise

@@ -21,6 +21,7 @@ from flowyarn.cli.history_server import history_server
 from flowyarn.cli.info import info
 from flowyarn.cli.list_jobs import list_jobs
 from flowyarn.cli.logs import logs
+from flowyarn.cli.metrics import metrics
 from flowyarn.cli.profile import profile
 from flowyarn.cli.rehearse import rehearse
 from flowyarn.cli.run import run
@@ -75,6 +76,7 @@ def cli(ctx: click.Context) -> int:
 for _command in (
     *(run, run_application, apply, list_jobs, info, cancel, logs, profile, debug, rehearse),
     *(savepoint, stop, checkpoint, rescale, sql, sql_gateway, web, cluster, history_server),
+    metrics,
 ):
     cli.add_command(_command)
 

@@ -293,6 +293,8 @@ def _savepoint(job_id: str, span: str, cluster: ClusterOptions, yarn: YarnOption
     from flowyarn.cli.targets import cluster_client
     from flowyarn.client.operations import carry_out
     from flowyarn.config.units import format_duration, parse_duration
+    from flowyarn.system.clock import SystemClock
+    from flowyarn_engine.entrypoint.job_state import expire_rehearsal_savepoints
 
     try:
         wait = parse_duration(span)
@@ -300,6 +302,7 @@ def _savepoint(job_id: str, span: str, cluster: ClusterOptions, yarn: YarnOption
         raise UsageError(f"--for: {error}") from error
     client = cluster_client(cluster, yarn)
     path = str(carry_out(client, f"/jobs/{job_id}/savepoints", {})["location"])
+    expire_rehearsal_savepoints(path, SystemClock().now_ms())
     click.echo(f"Savepoint: {path}\nWaiting {format_duration(wait)} for input behind it ...")
     time.sleep(wait.to_seconds())
     return path

@@ -25,6 +25,7 @@ from flowyarn.system.standard_streams import say
 
 if TYPE_CHECKING:
     from flowyarn.client.rest_client import RestClient
+    from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 
 LOCAL, REMOTE = "local", "remote"
 YARN_SESSION, YARN_PER_JOB, YARN_APPLICATION = "yarn-session", "yarn-per-job", "yarn-application"
@@ -167,7 +168,7 @@ def _last_session(values: dict[str, str], said: Mapping[str, str]) -> Target | N
     except ApplicationGoneError as error:
         raise ClusterError(
             f"{path} is stale: {error.message}",
-            detail=error.detail,
+            detail="\n".join(filter(None, [error.detail, error.recovery])),
             hint=f"delete the file (rm {path}), start a session (yarn-session -d), or say where to "
             "go with -m or -t",
         ) from error
@@ -234,6 +235,17 @@ def cluster_client(cluster: ClusterOptions, yarn: YarnOptions | None = None) -> 
     from flowyarn.client.connect import connect
 
     return connect(target.configuration)
+
+
+def yarn_cluster(cluster: ClusterOptions, yarn: YarnOptions) -> YarnCluster | None:
+    """Return the YARN application that `cluster_client` connects to, or None for other targets."""
+    target = find_target(cluster, yarn)
+    if target.name not in (YARN_SESSION, YARN_PER_JOB, YARN_APPLICATION):
+        return None
+    from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
+
+    values = _session(target.configuration, cluster.properties).configuration
+    return YarnCluster(values, values[_APPLICATION_ID])
 
 
 def _yarn_client(values: Mapping[str, str]) -> RestClient:

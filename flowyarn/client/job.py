@@ -19,6 +19,8 @@ from flowyarn.system.ids import ID_HEX_DIGITS, random_id
 from flowyarn.system.process_settings import ProcessSettings
 from flowyarn.system.user import user_name
 from flowyarn_engine.graph import build_job_graph, build_stream_graph
+from flowyarn_engine.graph.job_file import is_query
+from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
 if TYPE_CHECKING:
     from flowyarn.client.file_store import FileStore
@@ -45,10 +47,13 @@ def number_jobs(application_id: str) -> None:
     _next_id = next_id
 
 
-def ends_with_client(pipeline: Pipeline, *, attached: bool) -> bool:
-    """Whether a job is to be cancelled when the client that waits for it is gone (`-sae`)."""
-    configuration = Configuration(pipeline.configuration)
-    return attached and configuration.get(options.SHUTDOWN_ON_ATTACHED_EXIT)
+def ends_with_client(graph: JobGraph, *, attached: bool) -> bool:
+    """Return whether a job must end when its client's heartbeats stop.
+
+    That applies with `-sae`, and to queries, whose rows no other client can fetch.
+    """
+    configuration = Configuration(dict(graph.configuration))
+    return is_query(graph) or (attached and configuration.get(options.SHUTDOWN_ON_ATTACHED_EXIT))
 
 
 def heartbeat_interval_s(pipeline: Pipeline) -> float:

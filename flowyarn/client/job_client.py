@@ -73,6 +73,8 @@ class RestJobClient(JobClient):
             while True:
                 try:
                     self._rest.patch(f"{self._path}/clientHeartbeat")
+                    if self._status().is_globally_terminal_state():
+                        return
                 except ClusterUnreachableError:
                     pass  # the JobManager may be back before the job is cancelled
                 except FlowyarnError:

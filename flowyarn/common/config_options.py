@@ -31,6 +31,7 @@ class OptionType(Enum):
     MEMORY = "MemorySize"  # the value is read as a number of bytes
     ENUM = "Enum"  # the value is read as one of the option's choices
     LIST = "List"  # values separated by semicolons, read as a list of str
+    PORTS = "Ports"  # ports and ranges separated by commas, read as a list of int
     MAP = "Map"  # key:value pairs separated by commas, read as a dict of str
 
 
@@ -197,6 +198,10 @@ def _read_list(raw: Any, choices: tuple[str, ...]) -> list[str]:
     return [part for part in split_quoted(str(raw), ";") if part]
 
 
+def _read_ports(raw: Any, choices: tuple[str, ...]) -> list[int]:
+    return units.parse_ports(format_value(raw).replace(";", ","))
+
+
 def _read_map(raw: Any, choices: tuple[str, ...]) -> dict[str, str]:
     if isinstance(raw, Mapping):
         return {str(k): format_value(v) for k, v in raw.items()}
@@ -235,6 +240,7 @@ _READERS: dict[OptionType, Callable[[Any, tuple[str, ...]], Any]] = {
     OptionType.ENUM: _read_enum,
     OptionType.LIST: _read_list,
     OptionType.MAP: _read_map,
+    OptionType.PORTS: _read_ports,
 }
 
 

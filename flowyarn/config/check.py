@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -55,7 +56,17 @@ def flink_keys() -> dict[str, str]:
 
 def find(key: str) -> ConfigOption[Any] | None:
     """The supported option of a key or an older spelling of it; None where there is none."""
-    return _by_spelling().get(key)
+    return _by_spelling().get(key) or _find_by_pattern(key)
+
+
+def _find_by_pattern(key: str) -> ConfigOption[Any] | None:
+    """Return the option for a key that contains a name of the user's choice."""
+    for option in all_options():
+        prefix, placeholder, suffix = option.key.partition("<name>")
+        name = "[^.]+" if suffix else ".+"
+        if placeholder and re.fullmatch(f"{re.escape(prefix)}{name}{re.escape(suffix)}", key):
+            return replace(option, key=key)
+    return None
 
 
 def check(values: Mapping[str, Any], origin: str = "") -> tuple[dict[str, str], list[str]]:
@@ -85,6 +96,8 @@ def check(values: Mapping[str, Any], origin: str = "") -> tuple[dict[str, str], 
             continue
         if raw is None:
             continue  # `key:` without a value means that the option is not set
+        if key.endswith(".acls") and str(raw).startswith(" "):
+            raw = f",{raw}"  # the leading space marks a list of groups, and would be stripped
         value = _parsed(option, raw, prefix)
         if option.no_effect:
             warnings.append(f"{prefix}{key} has no effect: {option.no_effect}")
@@ -151,7 +164,9 @@ def is_secret(key: str) -> bool:
     """Whether a key's value must not be shown."""
     if key.startswith("kubernetes."):  # these options hold names of Secrets, not their content
         return False
-    return _SECRET_KEY.search(key) is not None and not key.endswith(("-file", ".file"))
+    return _SECRET_KEY.search(key) is not None and not key.endswith(
+        ("-file", ".file", "config-key")
+    )
 
 
 def hide_secrets(values: Mapping[str, str]) -> dict[str, str]:

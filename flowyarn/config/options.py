@@ -41,6 +41,7 @@ def _option(
 _STRING, _BOOLEAN, _INTEGER = OptionType.STRING, OptionType.BOOLEAN, OptionType.INTEGER
 _DURATION, _MEMORY, _ENUM = OptionType.DURATION, OptionType.MEMORY, OptionType.ENUM
 _LIST, _MAP, _FLOAT = OptionType.LIST, OptionType.MAP, OptionType.FLOAT
+_PORTS = OptionType.PORTS
 _MB = 1 << 20
 PORT_MAX = 65535
 _ms, _s, _min = Duration.of_millis, Duration.of_seconds, Duration.of_minutes
@@ -312,6 +313,11 @@ RECOVERY_PATH: ConfigOption[str | None] = _option(
     description="Folder of the savepoint or checkpoint that a job starts from (`-s`), or that of a "
     "job's checkpoints, for its newest.",
 )
+LOST_JOB: ConfigOption[str] = _option(
+    "execution.state-recovery.lost-job", _ENUM, "refuse", choices=("refuse", "resume", "ignore"),
+    description="What a new job does if a job of the same name was lost with its YARN application: "
+    "fail, resume from that job's last checkpoint, or start fresh.",
+)
 PUT_ASIDE_RECORDS: ConfigOption[str | None] = _option(
     "execution.state-recovery.put-aside-records", _STRING, None,
     description="Folder with the records that an earlier job has put aside, to be given to the "
@@ -428,8 +434,8 @@ CLIENT_TIMEOUT: ConfigOption[Duration] = _option(
 )
 CLIENT_HEARTBEAT_INTERVAL: ConfigOption[Duration] = _option(
     "client.heartbeat.interval", _DURATION, _s(30),
-    description="How often an attached client tells that it lives, where its job is to end with it "
-    "(`-sae`).",
+    description="Interval of the heartbeats of a client whose job ends with it: a query, or an "
+    "attached job with `-sae`.",
 )
 CLIENT_HEARTBEAT_TIMEOUT: ConfigOption[Duration] = _option(
     "client.heartbeat.timeout", _DURATION, _min(3),
@@ -571,6 +577,11 @@ HISTORY_REFRESH: ConfigOption[Duration] = _option(
     "historyserver.archive.fs.refresh-interval", _DURATION, _s(10), minimum=_s(1),
     description="How often it looks for new ones.",
 )
+HISTORY_RETAINED: ConfigOption[int] = _option(
+    "historyserver.archive.retained-jobs", _INTEGER, -1, minimum=-1,
+    description="Number of archives to retain in each directory. The history server deletes those "
+    "of the jobs that ended first. -1 retains all archives.",
+)
 HISTORY_ADDRESS: ConfigOption[str] = _option(
     "historyserver.web.address", _STRING, "127.0.0.1",
     description="Address at which it listens; 0.0.0.0 for all of the machine's.",
@@ -612,15 +623,14 @@ HA_TYPE: ConfigOption[str] = _option(
     "high-availability.type", _ENUM, "NONE", old=("high-availability",),
     choices=("NONE", "zookeeper", "kubernetes"),
     description="`zookeeper` or, on Kubernetes, `kubernetes` (with a Lease) chooses one of several "
-    "JobManagers; the others stand by. On YARN there is always one.",
+    "JobManagers; the others stand by. YARN recovers jobs without either, unless `NONE` is set "
+    "explicitly.",
 )
 HA_STORAGE_DIR: ConfigOption[str | None] = _option(
     "high-availability.storageDir", _STRING, None,
-    description="Folder in which the JobManager keeps its jobs, a path or URL (hdfs://): one that "
-    "is started after it goes on with them from their last checkpoints. Not set: a standalone "
-    "cluster that `flow cluster` starts has a folder in `$FLOW_JOBS_DIR` (`~/.flowyarn/jobs`). On "
-    "YARN they are kept on HDFS if there is more than one of `yarn.application-attempts`. Else they"
-    " are suspended when it ends.",
+    description="Path or URL of the job store, from which the next JobManager recovers the jobs. "
+    "By default, a cluster that `flow cluster` starts uses `$FLOW_JOBS_DIR` (`~/.flowyarn/jobs`), "
+    "and a YARN application uses its staging directory. Other clusters have no job store.",
 )
 HA_START_EMPTY: ConfigOption[bool] = _option(
     "high-availability.start-empty", _BOOLEAN, False,
@@ -679,9 +689,11 @@ TASKMANAGER_BIND_HOST: ConfigOption[str] = _option(
     "taskmanager.bind-host", _STRING, "127.0.0.1",
     description="Address at which slots listen for data; 0.0.0.0 for all of the machine's.",
 )
-TASKMANAGER_DATA_PORT: ConfigOption[int] = _option(
-    "taskmanager.data.port", _INTEGER, 0, minimum=0, maximum=PORT_MAX,
-    description="First port at which slots listen for data, one port a slot; 0 takes free ones.",
+TASKMANAGER_DATA_PORT: ConfigOption[list[int]] = _option(
+    "taskmanager.data.port", _PORTS, [0],
+    description="Ports on which slots listen for data. Each slot takes the first free port of a "
+    "range such as `50100-50200`. A single port is that of the first slot, and the other slots use "
+    "the following ports. 0 means any free port.",
 )
 TASKMANAGER_ID: ConfigOption[str | None] = _option(
     "taskmanager.resource-id", _STRING, None,
@@ -751,9 +763,9 @@ CHANNEL_CREDIT: ConfigOption[int] = _option(
     "All channels of a subtask have 2 MB together, or 64 kB each if that is more.",
 )
 BUFFER_DEBLOAT: ConfigOption[bool] = _option(
-    "taskmanager.network.memory.buffer-debloat.enabled", _BOOLEAN, False,
-    description="Whether no more waits for a task than it takes in 200 ms, so that the barriers of "
-    "checkpoints pass slow steps. Busy exchanges between fast ones lose speed by it.",
+    "taskmanager.network.memory.buffer-debloat.enabled", _BOOLEAN, True,
+    description="Whether to limit the buffered input of a task to what it processes in 200 ms, so "
+    "that checkpoint barriers pass slow operators quickly. Flink's default is false.",
 )
 IDLE_LINGER: ConfigOption[Duration] = _option(
     "network.idle-linger", _DURATION, Duration.of_nanos(500_000),
@@ -925,9 +937,54 @@ YARN_APPLICATION_ID: ConfigOption[str | None] = _option(
     description="Id of the running application to which a command goes (`-yid`).",
 )
 YARN_ATTEMPTS: ConfigOption[int] = _option(
-    "yarn.application-attempts", _INTEGER, 1, minimum=1,
-    description="How many times YARN starts the JobManager at most, over the application's life. "
-    "Each goes on with the jobs of the one before.",
+    "yarn.application-attempts", _INTEGER, 5, minimum=1,
+    description="Number of ApplicationMaster failures within the validity interval that end the "
+    "application. YARN lowers it to `yarn.resourcemanager.am.max-attempts`, which is 2 by default. "
+    "JobManager crashes do not count. 1 turns high availability off.",
+)
+YARN_MASTER_PORT: ConfigOption[list[int]] = _option(
+    "yarn.application-master.port", _PORTS, [0],
+    description="Port, list or range for the JobManager's RPC server. 0 means any free port.",
+)
+YARN_VIEW_ACLS: ConfigOption[str | None] = _option(
+    "yarn.view.acls", _STRING, None,
+    description="Users and groups that can see the application and its logs in YARN: "
+    "`user1,user2 group1,group2`, `, group1` for groups only, or `*`.",
+)
+YARN_MODIFY_ACLS: ConfigOption[str | None] = _option(
+    "yarn.modify.acls", _STRING, None,
+    description="Users and groups that can kill the application, in the format of "
+    "`yarn.view.acls`. These users, but not the groups, can also open the web UI and cancel jobs.",
+)
+YARN_TASKMANAGER_NODE_LABEL: ConfigOption[str | None] = _option(
+    "yarn.taskmanager.node-label", _STRING, None,
+    description="Node label of the TaskManagers. It overrides `yarn.application.node-label`.",
+)
+YARN_ARCHIVE_RETENTION: ConfigOption[Duration] = _option(
+    "yarn.staging.archive-retention", _DURATION, _min(30 * 24 * 60), minimum=_min(3 * 24 * 60),
+    description="How long an uploaded environment or archive is retained after its last use by a "
+    "client or a running application.",
+)
+MASTER_ENV: ConfigOption[str | None] = _option(
+    "containerized.master.env.<name>", _STRING, None,
+    description="An environment variable of the JobManager's container, on YARN or Kubernetes.",
+)
+TASKMANAGER_ENV: ConfigOption[str | None] = _option(
+    "containerized.taskmanager.env.<name>", _STRING, None,
+    description="An environment variable of the TaskManagers' containers, on YARN or Kubernetes.",
+)
+EXTERNAL_RESOURCES: ConfigOption[list[str] | None] = _option(
+    "external-resources", _LIST, None,
+    description="Names of the external resources of each TaskManager. Only GPUs on YARN are "
+    "supported.",
+)
+EXTERNAL_RESOURCE_AMOUNT: ConfigOption[int] = _option(
+    "external-resource.<name>.amount", _INTEGER, None, minimum=1,
+    description="Amount of the resource for each TaskManager.",
+)
+EXTERNAL_RESOURCE_YARN_KEY: ConfigOption[str | None] = _option(
+    "external-resource.<name>.yarn.config-key", _STRING, None, choices=("yarn.io/gpu",),
+    description="YARN's name of the resource.",
 )
 YARN_TYPE: ConfigOption[str | None] = _option(
     "yarn.application.type", _STRING, None,
@@ -937,10 +994,10 @@ YARN_PRIORITY: ConfigOption[int] = _option(
     "yarn.application.priority", _INTEGER, -1, minimum=-1,
     description="Its priority in its queue, the larger the sooner; -1: as the queue has it.",
 )
-YARN_ATTEMPTS_INTERVAL: ConfigOption[Duration | None] = _option(
-    "yarn.application-attempt-failures-validity-interval", _DURATION, None,
-    description="Attempts that ended longer ago do not count for `yarn.application-attempts`; all "
-    "do when not set.",
+YARN_ATTEMPTS_INTERVAL: ConfigOption[str] = _option(
+    "yarn.application-attempt-failures-validity-interval", _STRING, "1 min",
+    description="How long a failure counts toward `yarn.application-attempts`: a duration, or -1 "
+    "to count all failures.",
 )
 YARN_NODE_LABEL: ConfigOption[str | None] = _option(
     "yarn.application.node-label", _STRING, None,

@@ -82,3 +82,18 @@ def _split(text: str, what: str, examples: str) -> tuple[int, str]:
     if match is None:
         raise ValueError(f"{text!r} is not {what}: write it like {examples}")
     return int(match[1]), match[2].lower()
+
+
+def parse_ports(text: str) -> list[int]:
+    """Return the ports of a list such as `50100-50200,9000`.
+
+    Raises:
+        ValueError: If it is not such a list.
+    """
+    ports: list[int] = []
+    for part in text.split(","):
+        match = re.fullmatch(r"\s*([0-9]{1,5})(?:-([0-9]{1,5}))?\s*", part)
+        if match is None or not int(match[1]) <= int(match[2] or match[1]) < 1 << 16:
+            raise ValueError("write a port, a range such as 50100-50200, or a list of these")
+        ports += range(int(match[1]), int(match[2] or match[1]) + 1)
+    return ports

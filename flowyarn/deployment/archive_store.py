@@ -7,8 +7,10 @@ import os
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
+from flowyarn.errors import FlowyarnError
+from flowyarn.hadoop.archive_leases import remove_unused, renew_lease
 from flowyarn.hadoop.hdfs import set_permission, translated
 from flowyarn.system.clock import SystemClock
 from flowyarn.system.ids import random_id
@@ -18,7 +20,6 @@ if TYPE_CHECKING:
 
 SUFFIX: Final = ".tar.gz"
 _BLOCK_BYTES: Final = 4 * 1024 * 1024
-_DAY_MS: Final = 86_400_000
 #: How often progress is reported (s).
 _REPORT_S: Final = 0.5
 
@@ -42,9 +43,7 @@ def now_and_then(report: Report) -> Report:
 class ArchiveStore:
     """The folder `envs/` of a user on the cluster; a FileStore.
 
-    Archives that no running application uses may be removed at any time: they are made and uploaded
-    again when they are needed. Their access times (`hdfs dfs -ls -u`) say, to the day, when they
-    were last used by a client.
+    Unused archives expire (`flowyarn.hadoop.archive_leases`), and are uploaded again on demand.
 
     Args:
         filesystem: of the cluster.
@@ -68,12 +67,18 @@ class ArchiveStore:
         Raises:
             ClusterError: the file system cannot be asked.
         """
+        url = self.url(sha256, suffix)
         try:
-            info = self._filesystem.info(self.url(sha256, suffix))
+            self._filesystem.info(url)
         except FileNotFoundError:
             return False
-        self._note_use(info)
+        with contextlib.suppress(OSError, FlowyarnError):  # another client is renewing it
+            renew_lease(self._filesystem, url, SystemClock().now_ms())
         return True
+
+    def remove_unused(self, before_ms: int) -> None:
+        """Delete the archives that were last used before this time."""
+        remove_unused(self._filesystem, self._folder, before_ms)
 
     def keep(self, sha256: str, suffix: str, path: Path, what: str) -> str:
         """See FileStore. Others see the file when it is complete."""
@@ -93,18 +98,6 @@ class ArchiveStore:
         self._filesystem.makedirs(self._folder, exist_ok=True)
         for folder in (self._base, self._folder):
             set_permission(self._filesystem, folder, 0o700)
-
-    def _note_use(self, info: dict[str, Any]) -> None:
-        client = getattr(self._filesystem, "client", None)
-        now_ms = SystemClock().now_ms()
-        if client is None or now_ms - info["access_time"] < _DAY_MS:
-            return
-        # The time of modification must not change: YARN refuses a file that was modified after the
-        # submission. HDFS may be configured to keep no access times, and refuses to set them then.
-        with contextlib.suppress(OSError, RuntimeError):
-            client.set_times(
-                self._filesystem._strip_protocol(info["name"]), info["modification_time"], now_ms
-            )
 
     def _upload(self, path: Path, url: str, what: str) -> None:
         fs = self._filesystem

@@ -29,7 +29,7 @@ class RemoteExecutor:
         listener = job_listener()
         listener.before(pipeline)
         built = build_job(pipeline, embedded=False, store=self.file_store(pipeline.configuration))
-        built.graph.cancel_on_client_exit = ends_with_client(pipeline, attached=attached)
+        built.graph.cancel_on_client_exit = ends_with_client(built.graph, attached=attached)
         rest = connect(pipeline.configuration)
         path = rest.submit(built.graph.SerializeToString(), built.blobs)
         client = RestJobClient(rest, path.rsplit("/", 1)[-1])

@@ -132,7 +132,6 @@ class Daemons:
             "FLOW_PID_DIR": str(folder),
             "FLOW_READY_FILE": str(ready),
             "FLOW_LOG_FILE": f"{base}.log",
-            "FLOW_OUT_FILE": str(out),
         }
         # The output of jobs may only be read by their owner.
         handle = os.open(out, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)

@@ -2,9 +2,12 @@
 
     <application id>/                0700, by the JobManager; gone when the application has ended
         jobmanager.json              its address, once its ports are open (by rename)
+        high-availability/           the job store, unless `high-availability.storageDir` is set
+        job-store                    the URL of the job store, if it is set
         credentials/token            what its REST server asks for: whoever may read it is a client
     results/<job id>.json            0700: how a job ended; written before the application ends
     results/<job id>.failed-calls    what its functions failed on, and its program (`flow debug`)
+    jobs/                            see job_records.py
     envs/<sha256>.tar.gz             environments, named by their content
 
 The folder is `/user/<user>/.flowyarn` on the default file system, or below
@@ -20,6 +23,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from flowyarn.errors import ClusterError
+from flowyarn.hadoop import hdfs
 from flowyarn.hadoop.hdfs import set_permission, translated, write_atomically
 
 if TYPE_CHECKING:
@@ -45,6 +49,7 @@ FILE_SYSTEMS_VARIABLE = "FLOW_HADOOP_FILE_SYSTEMS"
 #: `yarn.ship-archives` have brought.
 SHIPPED_VARIABLE = "FLOW_SHIPPED_FILES"
 
+_JOB_STORE_FILE = "job-store"
 _FAILED_CALLS = ".failed-calls"
 _TOKEN_FILE, _AUTHORITY_FILE = "token", "authority.pem"
 
@@ -187,10 +192,24 @@ class ApplicationFolder:
         Raises:
             ClusterError: it cannot be removed.
         """
-        try:
+        store = (self.read(_JOB_STORE_FILE) or b"").decode()
+        if store.endswith(f"/{self.application_id}"):
+            with suppress(FileNotFoundError):
+                hdfs.filesystem(store).rm(store, recursive=True)
+        with suppress(FileNotFoundError):
             self._filesystem.rm(self._plain(self.url), recursive=True)
-        except FileNotFoundError:
-            pass
+
+    def job_store(self, storage_dir: str | None) -> str:
+        """Return the URL of the job store, which `remove` deletes with this directory.
+
+        Args:
+            storage_dir: The value of `high-availability.storageDir`.
+        """
+        if not storage_dir:
+            return f"{self.url}/high-availability"
+        url = f"{storage_dir.rstrip('/')}/{self.application_id}"
+        self.write(url.encode(), _JOB_STORE_FILE)
+        return url
 
     def write_credentials(self, token: str, authority: bytes) -> None:
         """Leave for clients of the same user what the REST server wants to see, and what it shows.

@@ -11,6 +11,7 @@ import os
 import re
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
 
@@ -112,11 +113,24 @@ def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> Abst
     """
     tries = patience_s() * 1000 // _PAUSE_MS
     settings = {
+        **_included_settings(),
         "dfs.client.failover.max.attempts": str(max(1, tries)),
         "dfs.client.failover.sleep.max.millis": str(_PAUSE_MS),
     }
     instance: AbstractFileSystem = _class(scheme)(host=host, port=port, **settings)
     return instance
+
+
+def _included_settings() -> dict[str, str]:
+    """Return Hadoop's configuration if it uses `xi:include`, which hdfs-native does not resolve."""
+    from flowyarn.hadoop import site_files
+
+    directory = os.environ.get("HADOOP_CONF_DIR") or f"{os.environ.get('HADOOP_HOME')}/etc/hadoop"
+    paths = [Path(directory, name) for name in ("core-site.xml", "hdfs-site.xml")]
+    if not any(map(site_files.has_includes, paths)):
+        return {}
+    sites = [site_files.read(path) for path in paths if path.is_file()]
+    return {key: value for site in sites for key, value in site.items()}
 
 
 def patience_s() -> int:
@@ -363,19 +377,32 @@ def _translating(method: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(method)
     def call(self: Any, path: str, *args: Any, **kwargs: Any) -> Any:
-        waited_s = 0.0
-        while True:
+        def request() -> Any:
             try:
                 return ask(lambda: method(self, path, *args, **kwargs))
             except (RuntimeError, OSError) as error:
                 # hdfs-native raises both classes, without a clear rule.
-                ours = translated(error, self.unstrip_protocol(path))
-                limit_s = max(patience_s(), SAFE_MODE_TIMEOUT_S)
-                if not isinstance(ours, SafeModeError) or waited_s >= limit_s:
-                    raise ours from error
-            if not waited_s:
-                say("HDFS is in safe mode: waiting until it takes changes")
-            time.sleep(_PAUSE_MS / 1000)
-            waited_s += _PAUSE_MS / 1000
+                raise translated(error, self.unstrip_protocol(path)) from error
+
+        return after_safe_mode(request)
 
     return call
+
+
+def after_safe_mode(request: Callable[[], T]) -> T:
+    """Return the result of a request, which is repeated while the NameNode is in safe mode.
+
+    Raises:
+        SafeModeError: If safe mode lasts too long.
+    """
+    waited_s = 0.0
+    while True:
+        try:
+            return request()
+        except SafeModeError:
+            if waited_s >= max(patience_s(), SAFE_MODE_TIMEOUT_S):
+                raise
+        if not waited_s:
+            say("HDFS is in safe mode: waiting until it takes changes")
+        time.sleep(_PAUSE_MS / 1000)
+        waited_s += _PAUSE_MS / 1000

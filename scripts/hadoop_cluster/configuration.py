@@ -126,7 +126,6 @@ def _yarn(home: Home, settings: Settings, jars: Sequence[Path]) -> dict[str, obj
         f"{manager}.resource-tracker.address": settings.address("tracker"),
         f"{manager}.admin.address": settings.address("admin"),
         f"{manager}.webapp.address": settings.address("resourcemanager-web"),
-        f"{manager}.am.max-attempts": 4,
         f"{manager}.nodemanagers.heartbeat-interval-ms": 100,
         f"{manager}.connect.retry-interval.ms": 300,
         f"{manager}.client.thread-count": 10,

@@ -274,9 +274,7 @@ def test_task_managers_come_on_demand_and_idle_ones_go(session: Session) -> None
 def test_after_the_application_master_is_killed_the_session_goes_on_elsewhere(
     hadoop: Hadoop,
 ) -> None:
-    session = Session(
-        hadoop.user(machine="again"), "-n", "1", "-s", "1", "-D", "yarn.application-attempts=2"
-    )
+    session = Session(hadoop.user(machine="again"), "-n", "1", "-s", "1")
     first = session.address
     assert first is not None
     [master] = session.processes("com.anaconda.skein.ApplicationMaster")

@@ -7,6 +7,9 @@ from collections.abc import Iterator
 import pytest
 from client_environment import create_client_environment
 from company import JOB_SIZES, Company, application_of, running_company, succeeded
+from deadline import DEADLINE_S
+from hadoop import wait_until
+from ledger import SUPERVISOR
 
 
 @pytest.fixture(scope="module")
@@ -23,11 +26,22 @@ def test_submission_without_ticket_is_rejected(company: Company) -> None:
     assert "you have no Kerberos ticket" in result.stderr
 
 
-def test_per_job_cluster_checkpoints_and_writes_to_hdfs(company: Company) -> None:
-    alice, output = company.alice, company.new_folder()
-    job = ("-m", "yarn-cluster", *JOB_SIZES, "counting.py", output, 100)
-    application_id = application_of(succeeded(alice.flow("run", *job, timeout=600)))
-    assert company.written(output) == list(range(1, 101))
+def test_per_job_cluster_writes_to_hdfs_and_survives_its_job_manager(company: Company) -> None:
+    alice, output, hadoop = company.alice, company.new_folder(), company.hadoop
+    job = ("-m", "yarn-cluster", *JOB_SIZES, "counting.py", output, 300)
+    with alice.start("flow", "run", *job) as client:
+        assert client.stdout is not None
+        application_id = application_of(client.stdout.readline() + client.stdout.readline())
+        wait_until(
+            lambda: "checkpoint " in alice.flow("list", "-yid", application_id).stdout,
+            "a checkpoint",
+        )
+        [supervisor] = hadoop.processes(application_id, SUPERVISOR)
+        [job_manager] = supervisor.children()
+        job_manager.kill()
+        _, errors = client.communicate(timeout=DEADLINE_S)
+    assert client.returncode == 0 and "JobManagerLost" in errors, errors
+    assert company.written(output) == list(range(1, 301))
     # The operating system user has another name, so HDFS must have taken this one from a token.
     listing = succeeded(alice.run("hdfs", "dfs", "-stat", "%u", f"{output}/*/*"))
     assert set(listing.split()) == {"alice"}

@@ -201,7 +201,10 @@ def test_every_line_once_across_a_death_and_the_end(session: Session, hadoop: Ha
         assert late[key] == shown[key]
 
     session.collected()
-    assert shown == of_flow(yarn_logs(user, session.id))
+    aggregated = of_flow(yarn_logs(user, session.id))
+    assert shown.keys() == aggregated.keys()
+    for key, lines in shown.items():
+        assert lines == aggregated[key]
     afterwards = by_file([json.loads(line) for line in session.logs("--json").splitlines()])
     assert afterwards == shown
 

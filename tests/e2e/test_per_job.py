@@ -211,8 +211,7 @@ def test_ctrl_c_cancels_where_that_was_asked_for(user: User) -> None:
 
 
 def test_ctrl_c_says_how_to_come_back_otherwise(user: User) -> None:
-    # With an attempt left, which YARN begins, and which finds that there is nothing to do any more.
-    command = ("run", "-Dyarn.application-attempts=2", "-m", "yarn-cluster", *SIZES, "endless.py")
+    command = ("run", "-m", "yarn-cluster", *SIZES, "endless.py")
     with started(user, "flow", *command) as running:
         assert running.stdout and "has been submitted" in running.stdout.readline()
         running.send_signal(signal.SIGINT)
@@ -255,18 +254,18 @@ def test_main_runs_in_the_master(user: User) -> None:
 
 
 def test_a_failing_main_fails_its_application(user: User) -> None:
-    ran = user.flow("run-application", "-Dyarn.application-attempts=2", *SIZES, "boom.py")
+    ran = user.flow("run-application", *SIZES, "boom.py")
     assert ran.returncode == 0, ran.stderr
     app = ended(user, newest(user)["id"], "FAILED")
     assert "ValueError: cannot bear 1" in app["diagnostics"]
-    # The second attempt, which YARN begins, does not run it again.
-    assert len(user.hadoop.attempts(app["id"])) == 2
+    assert len(user.hadoop.attempts(app["id"])) == 1
     assert len(results_of(user, app["id"])) == 1
 
 
 def test_after_the_master_died_the_client_hears_of_the_end(user: User) -> None:
     """One attempt: the application fails with its JobManager, and the client says so."""
-    with started(user, "flow", "run", "-m", "yarn-cluster", *SIZES, "endless.py") as running:
+    command = ("run", "-Dyarn.application-attempts=1", "-m", "yarn-cluster", *SIZES, "endless.py")
+    with started(user, "flow", *command) as running:
         assert running.stdout and "has been submitted" in running.stdout.readline()
         application_id = newest(user)["id"]
         [master] = user.hadoop.processes(application_id, "com.anaconda.skein.ApplicationMaster")
@@ -279,9 +278,9 @@ def test_after_the_master_died_the_client_hears_of_the_end(user: User) -> None:
 
 def test_the_client_stays_with_its_job_over_attempts(user: User) -> None:
     """The ApplicationMaster dies; the next attempt runs the job again, and the client sees it."""
-    attempts = "-Dyarn.application-attempts=2"
+    restart = "-Drestart-strategy.type=fixed-delay"
     (user.work / "slow.py").write_text(ENDLESS.replace("10**9", "2000"))
-    with started(user, "flow", "run", attempts, "-m", "yarn-cluster", *SIZES, "slow.py") as running:
+    with started(user, "flow", "run", restart, "-m", "yarn-cluster", *SIZES, "slow.py") as running:
         assert running.stdout and "has been submitted" in running.stdout.readline()
         application_id = newest(user)["id"]
         [master] = user.hadoop.processes(application_id, "com.anaconda.skein.ApplicationMaster")

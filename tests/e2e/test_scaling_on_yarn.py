@@ -48,7 +48,6 @@ OPTIONS = {
     "job.autoscaler.metrics.window": "3 s",
     "job.autoscaler.vertex.max-parallelism": "2",
     "heartbeat.interval": "500 ms",
-    "taskmanager.network.memory.buffer-debloat.enabled": "true",
 }
 
 

@@ -22,6 +22,7 @@ import pytest
 import stranger
 from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
+from ledger import JOB_MANAGER
 from stranger import as_stranger
 
 MARK = "only-for-its-owner"
@@ -244,9 +245,7 @@ def _flood_rest(address: Address) -> list[bytes]:
 
 
 def test_bodies_of_strangers_are_not_kept(session: Session) -> None:
-    (manager,) = [
-        one for one in session.processes() if "yarn_job_manager" in " ".join(one.cmdline())
-    ]
+    (manager,) = [one for one in session.processes() if JOB_MANAGER in one.cmdline()[:4]]
     before = manager.memory_info().rss
     as_stranger(_flood_rest, session.rest)
     (proxied,) = session.proxied()

@@ -67,7 +67,6 @@ def test_a_checkpoint_passes_a_slow_sink(
 
     env = cluster.environment(PRODUCERS)
     env.enable_checkpointing(3_600_000)
-    env.configure({"taskmanager.network.memory.buffer-debloat.enabled": "true"})
     source = NumberSequenceSource(0, 1 << 60)
     numbers = env.from_source(source, WatermarkStrategy.no_watermarks(), "Numbers")
     many = numbers.flat_map(Producer(tmp_path, rows_of_one), output_type=Types.LONG())

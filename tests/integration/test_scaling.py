@@ -57,7 +57,6 @@ class Job:
         self.address, self.capsys = address, capsys
         self.go, self.out = folder / "go", folder / "out"
         env.enable_checkpointing(500)
-        env.configure({"taskmanager.network.memory.buffer-debloat.enabled": "true"})
         source = NumberSequenceSource(0, NUMBERS - 1)
         numbers = env.from_source(source, WatermarkStrategy.no_watermarks(), "Numbers")
         by_key = numbers.key_by(lambda value: value % KEYS)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from flowyarn_engine.checkpoint.metadata_pb2 import SubtaskMetadata
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore, TaskSnapshot
-from flowyarn_engine.jobmanager.operator_events import COLLECT_KIND
+from flowyarn_engine.graph.job_file import COLLECT_KIND
 from flowyarn_engine.rpc import control_pb2 as pb
 from tests.sim.workload import commits
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from flowyarn_engine.jobmanager.operator_events import COLLECT_KIND
+from flowyarn_engine.graph.job_file import COLLECT_KIND
 from flowyarn_engine.network.producers import ChannelKey, Producers
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer

@@ -9,6 +9,7 @@ from flowyarn.datastream.externalized_checkpoint_retention import ExternalizedCh
 from flowyarn_engine.checkpoint.coordinator import CheckpointSettings
 from flowyarn_engine.checkpoint.messages import Savepoint
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
+from flowyarn_engine.graph.job_file import COLLECT_KIND
 from flowyarn_engine.jobmanager.checkpoint_settings import JobCheckpointSettings, committing_sinks
 from flowyarn_engine.jobmanager.failover import (
     ExponentialDelay,
@@ -17,7 +18,6 @@ from flowyarn_engine.jobmanager.failover import (
     NoRestart,
     RestartStrategy,
 )
-from flowyarn_engine.jobmanager.operator_events import COLLECT_KIND
 from flowyarn_engine.jobmanager.scheduler import required_slots
 
 PARTITIONERS = (graph_pb.FORWARD, graph_pb.RESCALE, graph_pb.HASH, graph_pb.REBALANCE)

@@ -282,7 +282,7 @@ class Hadoop:
         for process in psutil.process_iter():
             try:
                 ours = mark in process.environ().get("CONTAINER_ID", "")
-                if ours and (not module or module in process.cmdline()):
+                if ours and (not module or _runs(process, module)):
                     found.append(process)
             except (psutil.Error, OSError):
                 continue
@@ -307,12 +307,18 @@ class Hadoop:
         folders = (f"{home}/{part}/{application_id}" for home in homes for part in _STAGING)
         return [folder for folder in folders if files.exists(folder)]
 
+    def _unexpected_staging(self, application_id: str) -> list[str]:
+        # A killed container cannot tell a kill of its application from the loss of an attempt,
+        # so it leaves the directories for the user's next submission to delete.
+        is_killed = self.application(application_id)["state"] == "KILLED"
+        return [] if is_killed else self.staging(application_id)
+
     def left_of(self, application_id: str) -> list[str]:
         """Containers, processes, folders and files of an application, in words."""
         return [
             *(f"container {container['id']}" for container in self.containers(application_id)),
             *(f"process {_told(process)}" for process in self.processes(application_id)),
-            *(f"folder {folder}" for folder in self.staging(application_id)),
+            *(f"folder {folder}" for folder in self._unexpected_staging(application_id)),
             # The nodes' /tmp, where this is a cluster of scripts/hadoop.
             *map(str, self.conf_dir.parent.glob("data/node*/tmp/flowyarn*")),
         ]
@@ -341,6 +347,13 @@ class Hadoop:
         """Its state, while it has not ended."""
         state: str = self.application(application_id)["state"]
         return None if state in ENDED else state
+
+
+def _runs(process: psutil.Process, module: str) -> bool:
+    """Return whether a process runs a Python module or a Java class."""
+    command = process.cmdline()
+    # The supervisor has a second `-m`, which names its child.
+    return module in (command[: command.index("-m") + 2] if "-m" in command else command)
 
 
 def _in_the_end(left: Callable[[], T], timeout: float) -> T:

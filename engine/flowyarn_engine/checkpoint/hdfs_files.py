@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, BinaryIO
 
 from flowyarn.hadoop import hdfs
@@ -49,7 +50,7 @@ class HdfsFiles:
     def rename(self, source: str, target: str) -> None:
         """Give a file or folder another path, where nothing is yet; atomically."""
         client, paths = hdfs.filesystem(target).client, (_plain(source), _plain(target))
-        remote.answer(target, lambda: client.rename(*paths, False), self._timeout)
+        self._answer(target, lambda: client.rename(*paths, False))
 
     def set_aside(self, path: str, target: str) -> None:
         """Rename what is to be removed."""
@@ -106,7 +107,10 @@ class HdfsFiles:
         # Other calls are repeated if the answer is lost. `create` is not: the second try would find
         # the first one's file and take it for somebody else's.
         work = ask if method == "create" else lambda: hdfs.twice(ask)
-        return remote.answer(path, work, self._timeout)
+        return self._answer(path, work)
+
+    def _answer(self, path: str, request: Callable[[], Any]) -> Any:
+        return hdfs.after_safe_mode(lambda: remote.answer(path, request, self._timeout))
 
 
 def _parent(path: str) -> str:

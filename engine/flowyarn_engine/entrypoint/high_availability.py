@@ -27,6 +27,7 @@ from flowyarn.hadoop import hdfs
 from flowyarn.system.run_folder import own_folder
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.jobmanager.checkpoint_settings import DefaultStorage
+from flowyarn_engine.jobmanager.job_registry import JobRegistry
 from flowyarn_engine.jobmanager.job_store import JobStore
 from flowyarn_engine.jobmanager.kept_jobs import KeptJobs
 
@@ -103,12 +104,14 @@ def only_one(folder: str, elected: bool) -> Iterator[None]:
         yield
 
 
-async def take_over(folder: str, awaited: bool = True) -> KeptJobs:
+async def take_over(
+    folder: str, awaited: bool = True, registry: JobRegistry | None = None
+) -> KeptJobs:
     """Become the leader of a cluster's jobs.
 
     Args:
         folder: the cluster's.
-        awaited: see `KeptJobs`.
+        awaited, registry: see `KeptJobs`.
 
     Raises:
         FlowyarnError: the folder cannot be used.
@@ -118,7 +121,7 @@ async def take_over(folder: str, awaited: bool = True) -> KeptJobs:
     # The folder is closed to others, since programs may contain passwords.
     if folder.partition(":")[0].lower() in hdfs.SCHEMES:
         await asyncio.to_thread(hdfs.set_permission, hdfs.filesystem(folder), folder, 0o700)
-    return KeptJobs(store, epoch, awaited)
+    return KeptJobs(store, epoch, awaited, registry)
 
 
 def checkpoints_beside(folder: str, on_one_machine: bool) -> DefaultStorage:

@@ -15,8 +15,10 @@ from functools import partial
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
+from flowyarn.connectors.files.filesystems import join
 from flowyarn.errors import ConfigurationError, FlowyarnError
 from flowyarn.system.clock import SystemClock
+from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.entrypoint.listening import rest_sockets
 from flowyarn_engine.entrypoint.process import announce_ready, log_file, run_process, secret_file
 from flowyarn_engine.entrypoint.rest_servers import rest_servers
@@ -51,6 +53,9 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
     configuration = Configuration({**configuration.to_dict(), **own})
     job_manager = JobManager(configuration, SystemClock(), epoch="history")
     interval_s = configuration.get(options.HISTORY_REFRESH).to_millis() / 1000
+    retained = configuration.get(options.HISTORY_RETAINED)
+    if retained == 0:
+        raise ConfigurationError(f"{options.HISTORY_RETAINED.key} must be positive or -1, got 0")
     with contextlib.ExitStack() as sockets:
         listeners = [sockets.enter_context(listener) for listener in rest_sockets(configuration)]
         secret = read_or_create_secret(secret_file(configuration))
@@ -62,7 +67,7 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
             history=True,
         )
         servers = rest_servers(app, configuration, secret, listeners, sockets)
-        job_manager.archives = await asyncio.to_thread(_read, folders, {})
+        job_manager.archives = await asyncio.to_thread(_read, folders, {}, retained)
         for server in servers.both:
             server.start()
         logger.info("history server is up rest=%s folders=%s", servers.url, ",".join(folders))
@@ -70,21 +75,37 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
         while not stop.is_set():
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(stop.wait(), interval_s)
-            job_manager.archives = await asyncio.to_thread(_read, folders, job_manager.archives)
+            known = job_manager.archives
+            job_manager.archives = await asyncio.to_thread(_read, folders, known, retained)
         for server in servers.both:
             await server.close()
 
 
-def _read(folders: Iterable[str], known: Mapping[str, Archive]) -> dict[str, Archive]:
+def _read(
+    folders: Iterable[str], known: Mapping[str, Archive], retained: int
+) -> dict[str, Archive]:
     """What there is now, without reading again what is known; all of it where one is away."""
     found: dict[str, Archive] = {}
     for folder in folders:
         try:
-            found |= archived_jobs(folder, known)
+            found |= _retain(folder, archived_jobs(folder, known), retained)
         except FlowyarnError as error:
             logger.warning("%s", error)
             return {**known, **found}
     return found
+
+
+def _retain(folder: str, archives: dict[str, Archive], count: int) -> dict[str, Archive]:
+    """Delete all archives of a directory but the `count` newest, and return those."""
+    if count < 0:
+        return archives
+    job_ids = sorted(archives, key=lambda job_id: archives[job_id].overview["end-time"])
+    for job_id in job_ids[:-count]:
+        try:
+            files_of(folder).remove(join(folder, job_id))
+        except FlowyarnError as error:
+            logger.warning("Cannot delete the archive of job %s: %s", job_id, error)
+    return {job_id: archives[job_id] for job_id in job_ids[-count:]}
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

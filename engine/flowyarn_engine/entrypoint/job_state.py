@@ -17,7 +17,12 @@ from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint.dead_letters import DeadLetterStore
 from flowyarn_engine.checkpoint.files import PRIVATE, LocalFiles, copy_files, files_of
 from flowyarn_engine.checkpoint.metadata_pb2 import KEYED, CheckpointMetadata, OperatorMetadata
-from flowyarn_engine.checkpoint.savepoint_folder import SavepointFolder, files_in, find_savepoint
+from flowyarn_engine.checkpoint.savepoint_folder import (
+    SAVEPOINT,
+    SavepointFolder,
+    files_in,
+    find_savepoint,
+)
 from flowyarn_engine.checkpoint.shared import SHARED, folder_beside, needed_by
 from flowyarn_engine.checkpoint.store import CHECKPOINT
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
@@ -35,6 +40,9 @@ from flowyarn_engine.jobmanager.failed_calls import (
 
 #: How often a checkpoint is tried to be copied: a running job deletes it when it has the next one.
 _TRIES_MAX: Final = 10
+#: How long a savepoint that `flow rehearse` has taken remains available for `--since` (ms).
+REHEARSAL_RETENTION_MS: Final = 7 * 86_400_000
+_REHEARSAL_MARK: Final = "_rehearsal"
 #: The number of an operator's open windows that are named.
 _WINDOWS_SHOWN_MAX: Final = 4
 
@@ -118,6 +126,20 @@ def search_dead_letters(
             hint="name one of these directories instead of the job",
         )
     return with_dead_letters(stores[0].program(), stores[0]) if stores else None
+
+
+def expire_rehearsal_savepoints(newest: str, now_ms: int) -> None:
+    """Mark a savepoint as taken for a rehearsal, and delete old marked ones in its directory."""
+    files, directory = files_of(newest), newest.rpartition("/")[0]
+    files.create(join(newest, _REHEARSAL_MARK), str(now_ms).encode())
+    for name in files.names(directory):
+        mark = join(directory, name, _REHEARSAL_MARK)
+        # Savepoints of other users may be unreadable, and another rehearsal may be faster.
+        with suppress(FlowyarnError, ValueError):
+            is_marked = name.startswith(SAVEPOINT) and files.exists(mark)
+            if is_marked and now_ms - int(files.read(mark)) > REHEARSAL_RETENTION_MS:
+                files.remove(mark)
+                SavepointFolder(files, join(directory, name)).dispose()
 
 
 def steady(

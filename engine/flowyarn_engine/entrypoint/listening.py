@@ -11,6 +11,7 @@ from typing import Final
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
+from flowyarn.config.units import parse_ports
 from flowyarn.errors import ClusterError, ConfigurationError
 from flowyarn_engine.rest.listener import BACKLOG
 from flowyarn_engine.rpc.grpc_link import port_in_use
@@ -112,15 +113,9 @@ def rest_ports(configuration: Configuration) -> list[int]:
     text = configuration.get(options.REST_BIND_PORT)
     if text is None:
         return [configuration.get(options.REST_PORT)]
-    ports: list[int] = []
     try:
-        for part in text.split(","):
-            first, _, last = part.partition("-")
-            ports += range(int(first), int(last or first) + 1)
-        if not ports or max(ports) > options.PORT_MAX:
-            raise ValueError("no ports, or none that there can be")
+        return parse_ports(text)
     except ValueError as error:
         raise ConfigurationError(
             f"rest.bind-port is not a list of ports: {text!r}", hint="write 8081 or 8081-8090"
         ) from error
-    return ports

@@ -16,11 +16,11 @@ from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import ClusterError
 from flowyarn.hadoop.application_folder import JOB_FILE, SECRET_FILE, JobResult
 from flowyarn_engine.entrypoint.specification import Specification
-from flowyarn_engine.graph.job_file import read_job
+from flowyarn_engine.graph.job_file import has_collect_sink, read_job
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.jobmanager.operator_events import has_collect_sink
 from flowyarn_engine.jobmanager.views import JobView
 from flowyarn_engine.rest.shapes import execution_result
+from flowyarn_engine.taskmanager.output import OutputPump, to_stderr, to_stdout
 
 #: An attached client that has sent no request for this long (s) counts as gone.
 CLIENT_PATIENCE_S: Final = 10.0
@@ -57,6 +57,10 @@ class Mode(Protocol):
         """Do it; ends when the application is to end. Cancelled where that is told to stop."""
         ...
 
+    async def wait_until_ready(self) -> None:
+        """Wait until clients may connect. A per-job cluster must know its job by then."""
+        ...
+
 
 def mode_of(specification: Specification, folder: Path, application_id: str = "") -> Mode:
     """What this application lives for.
@@ -89,6 +93,9 @@ class Session:
         await asyncio.Event().wait()
         raise AssertionError("nobody sets it")
 
+    async def wait_until_ready(self) -> None:
+        """See Mode."""
+
 
 class PerJob:
     """Runs the job in job.zip.
@@ -103,10 +110,18 @@ class PerJob:
         # `execute_and_collect` submits its job in detached mode, but fetches the records.
         self._has_client = attached or has_collect_sink(self._graph)
         self.job_id = self._graph.job_id
+        self._submitted = asyncio.Event()
+
+    async def wait_until_ready(self) -> None:
+        """See Mode."""
+        await self._submitted.wait()
 
     async def run(self, job_manager: JobManager, rest_url: str, keep: Keep) -> Outcome:
         """See Mode."""
-        await job_manager.submit(self._graph, self._blobs)
+        try:
+            await job_manager.submit(self._graph, self._blobs)
+        finally:
+            self._submitted.set()
         self._blobs.clear()
         try:
             job = await job_manager.wait_ended(self.job_id)
@@ -139,10 +154,23 @@ class Application:
         self._application_id = application_id
         self._folder = folder
 
+    async def wait_until_ready(self) -> None:
+        """See Mode."""
+
     async def run(self, job_manager: JobManager, rest_url: str, keep: Keep) -> Outcome:
         """See Mode."""
-        last_words = self._folder / "program.err"
-        with last_words.open("wb") as errors:
+        errors = ""
+
+        def write_error(text: str) -> None:
+            nonlocal errors
+            errors = (errors + text)[-DIAGNOSTICS_CHARS_MAX:]
+            to_stderr(text)
+
+        # The output passes through this process, which rotates its files.
+        pump, (out, program_out), (err, program_err) = OutputPump(), os.pipe(), os.pipe()
+        pump.add(out, to_stdout)
+        pump.add(err, write_error)
+        try:
             child = await asyncio.create_subprocess_exec(
                 sys.executable,
                 *(["-P"] if sys.flags.safe_path else []),
@@ -151,8 +179,12 @@ class Application:
                 cwd=self._folder,
                 env={**os.environ, **self._variables(rest_url)},
                 stdin=asyncio.subprocess.DEVNULL,
-                stderr=errors,
+                stdout=program_out,
+                stderr=program_err,
             )
+        finally:
+            os.close(program_out)
+            os.close(program_err)
         try:
             code = await child.wait()
         except asyncio.CancelledError:
@@ -163,13 +195,11 @@ class Application:
         finally:
             if child.returncode is None:
                 child.kill()
-            said = last_words.read_bytes().decode(errors="replace")
-            sys.stderr.write(said)
-            sys.stderr.flush()
+            pump.close()
         jobs = [await job_manager.wait_ended(job.id) for job in job_manager.jobs()]
         for job in jobs:
             await keep(job)
-        return outcome_of_program(code, said, jobs)
+        return outcome_of_program(code, errors, jobs)
 
     def _variables(self, rest_url: str) -> dict[str, str]:
         """What the program's process finds: whom to send its jobs to, and what to run."""

@@ -27,14 +27,16 @@ from flowyarn.errors import ConfigurationError, FlowyarnError
 from flowyarn.system.standard_streams import say
 from flowyarn.system.user import user_name
 from flowyarn_engine.taskmanager import log_handlers
-from flowyarn_engine.taskmanager.task_logging import FILE_VARIABLE, LEVEL_VARIABLE
+from flowyarn_engine.taskmanager.output import rotate_standard_streams
+from flowyarn_engine.taskmanager.task_logging import (
+    FILE_VARIABLE,
+    LEVEL_VARIABLE,
+    ROTATION_VARIABLE,
+)
 
 logger = logging.getLogger(__name__)
 
 _LINE = "%(asctime)s %(levelname)-5s %(name)-48s - %(message)s"
-
-#: The size at which a log file is rotated, unless LOGGING_FILE says otherwise.
-LOG_BYTES_MAX = 100 * 1024 * 1024
 
 _STDERR: Final = 2
 #: How long a process waits at its end for threads (s), which may hang in a file system.
@@ -72,6 +74,7 @@ def run_process(
             # same file.
             os.environ[FILE_VARIABLE] = str(path)
             os.environ[LEVEL_VARIABLE] = logging.getLevelName(logging.getLogger().level)
+            _share_rotation(path, configuration.get(options.LOG_MAX))
         asyncio.run(_run(configuration, main, end_s))
     except FlowyarnError as error:
         if logging.root.handlers:  # without this, lines would appear twice on standard error
@@ -81,6 +84,16 @@ def run_process(
     except KeyboardInterrupt:
         return 130
     return 0
+
+
+def _share_rotation(log: Path, backups: int) -> None:
+    """Apply the log file's rotation limits to slots and to this process's output files."""
+    bytes_max = log_handlers.LOG_BYTES_MAX
+    for handler in logging.getLogger().handlers:
+        if isinstance(handler, log_handlers.RotatingFileHandler):
+            bytes_max, backups = handler.file.bytes_max, handler.file.backups
+    os.environ[ROTATION_VARIABLE] = f"{bytes_max} {backups}"
+    rotate_standard_streams(map(log.with_suffix, (".out", ".err")), bytes_max, backups)
 
 
 def end_within(seconds: float) -> None:
@@ -146,7 +159,7 @@ def configure_logging(
         _log_as_said(settings_file, placeholders, level)
     else:
         handler = log_handlers.RotatingFileHandler(
-            path, maxBytes=LOG_BYTES_MAX, backupCount=log_max, encoding="utf-8"
+            path, maxBytes=log_handlers.LOG_BYTES_MAX, backupCount=log_max, encoding="utf-8"
         )
         _log_to(handler, level)
 

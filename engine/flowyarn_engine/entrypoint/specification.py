@@ -21,6 +21,8 @@ class Specification:
     Attributes:
         mode: "session", "per-job" or "application".
         base_url: of `.flowyarn/` of the user; see application_folder.py.
+        staging_url: The parent of the directory with the application's uploaded files.
+        archives: The URLs of the shared archives that the application's containers need.
         name: of the application.
         attached: the client waits for the job's end, and fetches its results.
         minimum_task_managers: how many TaskManagers there are at least (`-n`).
@@ -30,6 +32,8 @@ class Specification:
 
     mode: str
     base_url: str = ""
+    staging_url: str = ""
+    archives: tuple[str, ...] = ()
     name: str = ""
     attached: bool = False
     minimum_task_managers: int = 0
@@ -49,6 +53,8 @@ class Specification:
             return Specification(
                 mode=str(said["mode"]),
                 base_url=str(said["base-url"]),
+                staging_url=str(said.get("staging-url") or ""),
+                archives=tuple(said.get("archives") or ()),
                 name=str(said.get("name") or ""),
                 attached=bool(said.get("attached")),
                 minimum_task_managers=int(said.get("minimum-task-managers") or 0),

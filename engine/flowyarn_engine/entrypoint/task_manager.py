@@ -187,7 +187,7 @@ def _info(configuration: Configuration) -> pb.TaskManagerInfo:
     return pb.TaskManagerInfo(
         resource_id=given or f"{host}-{os.getpid()}-{secrets.token_hex(3)}",
         host=host,
-        data_port=configuration.get(options.TASKMANAGER_DATA_PORT),
+        data_port=configuration.get(options.TASKMANAGER_DATA_PORT)[0],
         slots=configuration.get(options.TASK_SLOTS, len(os.sched_getaffinity(0))),
         version=__version__,
         protocol=PROTOCOL_VERSION,

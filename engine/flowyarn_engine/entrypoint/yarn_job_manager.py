@@ -1,14 +1,16 @@
-"""A JobManager in YARN's ApplicationMaster container, started by skein's AM as its script:
-`python -m flowyarn_engine.entrypoint.yarn_job_manager --configDir .`
+"""The JobManager in YARN's ApplicationMaster container, started by `yarn_supervisor`.
 
-It is the JobManager of every cluster; beside that it brings TaskManagers (jobmanager/drivers), says
-on HDFS where it is, and ends the application as its job ended. Modes: *session* (until it is told
-to stop), *per-job* (job.zip beside it; ends with the job), *application* (runs main() of the user's
-program, and ends with it).
+In addition to what every JobManager does, it requests TaskManagers (`jobmanager.drivers`),
+publishes its address on HDFS, and ends the application. It runs a session, one job, or the user's
+program (`modes`).
 
-Three ways out. The application is *ended* by us, over skein, with a status. It is *killed* by YARN:
-SIGTERM, and 250 ms later SIGKILL; only what must not stay behind is done then. Or skein's AM or
-this process dies: YARN starts another attempt, if there is one left, which goes on with its jobs.
+It can end in three ways:
+
+- It ends the application through skein, with a final status, and deletes the application's files.
+- It crashes. The supervisor starts another JobManager, which adopts the TaskManagers and recovers
+  the jobs.
+- YARN ends the attempt. The files stay for the next attempt. If there is none, the user's next
+  submission deletes them.
 """
 
 from __future__ import annotations
@@ -17,9 +19,11 @@ import asyncio
 import logging
 import os
 import secrets
+import shutil
 import socket
 import sys
 import tempfile
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -28,14 +32,15 @@ from typing import Any
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.config.memory import SKEIN_BYTES
-from flowyarn.connectors.files.filesystems import join
-from flowyarn.errors import FlowyarnError
+from flowyarn.errors import ClusterError, FlowyarnError
 from flowyarn.hadoop.application_folder import (
     SECRET_FILE,
     ApplicationFolder,
     JobManagerAddress,
 )
+from flowyarn.hadoop.archive_leases import renew_lease
 from flowyarn.hadoop.hdfs import filesystem
+from flowyarn.hadoop.job_records import JobRecords
 from flowyarn.system.clock import SystemClock
 from flowyarn.system.run_folder import FAILED_CALLS_VARIABLE
 from flowyarn.version import __version__
@@ -59,6 +64,7 @@ from flowyarn_engine.entrypoint.modes import (
 from flowyarn_engine.entrypoint.process import log_file, run_process
 from flowyarn_engine.entrypoint.specification import Specification
 from flowyarn_engine.entrypoint.yarn_container import YarnContainer
+from flowyarn_engine.entrypoint.yarn_supervisor import RESTARTS_VARIABLE, write_outcome
 from flowyarn_engine.entrypoint.yarn_tokens import TokenKeeper, tokens_kept
 from flowyarn_engine.jobmanager.archivist import Archivist
 from flowyarn_engine.jobmanager.checkpoint_settings import DEAD_LETTERS, DefaultStorage
@@ -66,6 +72,7 @@ from flowyarn_engine.jobmanager.drivers import yarn_rest
 from flowyarn_engine.jobmanager.drivers.yarn import YarnApplication, YarnDriver
 from flowyarn_engine.jobmanager.failed_calls import archive_of
 from flowyarn_engine.jobmanager.job_manager import JobManager
+from flowyarn_engine.jobmanager.job_registry import JobRegistry
 from flowyarn_engine.jobmanager.kept_jobs import KeptJobs
 from flowyarn_engine.jobmanager.settings import worker_settings
 from flowyarn_engine.jobmanager.views import JobView
@@ -74,6 +81,7 @@ from flowyarn_engine.rest.listener import RestServer
 from flowyarn_engine.rest.server import SKEIN_ROUTE, create_app, create_proxied_app
 from flowyarn_engine.rpc.auth import read_secret, rest_token
 from flowyarn_engine.rpc.grpc_link import ControlServer
+from flowyarn_engine.rpc.link import Acceptor
 from flowyarn_engine.taskmanager.slot_launcher import ProcessLauncher
 
 logger = logging.getLogger("flowyarn_engine.entrypoint.yarn_job_manager")
@@ -83,6 +91,10 @@ logger = logging.getLogger("flowyarn_engine.entrypoint.yarn_job_manager")
 END_GRACE_S = 2.0
 #: The key of skein's key-value store with the JobManager's address, for clients of skein.
 ADDRESS_KEY = "flow.jobmanager"
+#: The file in which a JobManager leaves its RPC port for its successor in the same container.
+_PORT_FILE = "rpc-port"
+#: How often the leases of shared archives are checked (s).
+_LEASE_CHECK_S = 3600.0
 
 
 async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
@@ -94,12 +106,35 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
         async with tokens_kept(configuration, container) as tokens:
             outcome = await _Attempt(configuration, container, yarn, stop, tokens).run()
     except FlowyarnError as error:
+        if _is_successor(container):
+            raise  # there are jobs to lose, so the supervisor retries
         logger.exception("the JobManager cannot go on")
         outcome = Outcome("FAILED", str(error))
     if outcome is not None:
         logger.info("the application ends status=%s", outcome.status)
+        write_outcome(container.folder, outcome.status, outcome.diagnostics)
+        await asyncio.to_thread(_remove_files, container)
         await yarn.end(outcome.status, outcome.diagnostics)
     yarn.close()
+
+
+def _restarts_in_place() -> int:
+    return int(os.environ.get(RESTARTS_VARIABLE, "0"))
+
+
+def _is_successor(container: YarnContainer) -> bool:
+    """Return whether the application has had a JobManager before this one."""
+    return container.attempt > 1 or _restarts_in_place() > 0
+
+
+def _remove_files(container: YarnContainer) -> None:
+    """Delete the uploaded files, and then the directory by which a client would find them."""
+    try:
+        specification = Specification.read(container.folder)
+        for base in (specification.staging_url, specification.base_url):
+            ApplicationFolder(filesystem(base), base, container.application_id).remove()
+    except FlowyarnError as error:
+        logger.warning("Cannot delete the application's files: %s", error)
 
 
 def _logs(container: YarnContainer) -> dict[str, str]:
@@ -161,14 +196,15 @@ class _Attempt:
 
     async def run(self) -> Outcome | None:
         """Run to the end; how the application is to be ended, None where YARN does that."""
-        if self._container.attempt > 1:
+        if _is_successor(self._container):
             folder = await self._files
             result_id = self._mode.job_id or self._container.application_id
             result = await asyncio.to_thread(folder.read_result, result_id)
             if result is not None:
                 logger.info("an earlier attempt has brought the job to its end")
-                await self._remove_folder()
                 return outcome_of_result(result)
+        for leftover in self._container.folder.glob("blobs-*"):
+            shutil.rmtree(leftover, ignore_errors=True)
         launcher = ProcessLauncher(sys.executable, coordinator_sinks, str(self._container.folder))
         try:
             with tempfile.TemporaryDirectory(prefix="blobs-", dir=self._container.folder) as blobs:
@@ -180,18 +216,33 @@ class _Attempt:
         """Open the ports, ask for TaskManagers, do what we are here for, and clean up."""
         container, configuration = self._container, self._configuration
         kept = await self._take_over()
-        environ: dict[str, str] = {}
+        # The epoch of the job store counts the JobManagers of all attempts.
+        epoch = f"{kept.epoch}-{secrets.token_hex(8)}"
+        control = ControlServer(
+            secret=self._secret,
+            epoch=epoch,
+            accept=lambda link: accept(link),
+            blobs=lambda digest: job_manager.blob(digest),
+            rest_url=lambda: rest_url,
+        )
+        port, has_previous_port = self._listen(control)
+        rpc = f"{container.host}:{port}"
+        survivors = await self._yarn.call(partial(self._yarn.survivors, has_previous_port))
+        if survivors:
+            logger.info("Adopting TaskManagers %s", ", ".join(survivors))
         driver = YarnDriver(
             self._yarn,
-            environ,
+            {"FLOW_JOBMANAGER": rpc},
             memory_mib=self._specification.worker_memory_mib,
             application_id=container.application_id,
             resource_managers=yarn_rest.resource_managers(),
         )
+        driver.adopt(survivors)
         job_manager = JobManager(
             configuration,
             SystemClock(),
-            epoch=f"{container.attempt}-{secrets.token_hex(8)}",
+            epoch=epoch,
+            restarts=kept.epoch - 1,
             coordinators=CoordinatorProcesses(launcher, coordinator_sinks),
             blob_folder=blobs,
             checkpoints=DefaultStorage(
@@ -205,7 +256,8 @@ class _Attempt:
             workers=worker_settings(
                 configuration,
                 minimum=self._specification.minimum_workers(configuration),
-                prefix=f"taskmanager-{container.attempt}-",
+                prefix=f"taskmanager-{kept.epoch}-",
+                adopted=survivors,
             ),
             archivist=Archivist(
                 partial(answers, configuration=configuration, logs=_logs(container)),
@@ -219,23 +271,12 @@ class _Attempt:
         direct, proxied = self._rest_servers(job_manager, listeners, behind_proxies)
         scheme = "https" if self._encryption else "http"
         rest_url = f"{scheme}://{container.host}:{rest_port}"
-        accept = job_manager.connections.accept
-        control = ControlServer(
-            secret=self._secret,
-            epoch=job_manager.epoch,
-            accept=self._tokens.passing_on(accept) if self._tokens else accept,
-            blobs=job_manager.blob,
-            rest_url=lambda: rest_url,
-        )
-        port = control.listen(
-            configuration.get(options.JOBMANAGER_BIND_HOST),
-            configuration.get(options.JOBMANAGER_PORT),
-            internal_certificates(configuration, self._secret, ANYWHERE),
-        )
-        await control.start()
-        environ["FLOW_JOBMANAGER"] = rpc = f"{container.host}:{port}"
+        accept: Acceptor = job_manager.connections.accept
+        if self._tokens:
+            accept = self._tokens.passing_on(accept)
         job_manager.start()
-        await job_manager.recover()
+        await job_manager.recover(is_failure=True)
+        await control.start()
         for server in (direct, proxied):
             server.start()
         text = "JobManager is up version=%s epoch=%s rpc=%s rest=%s"
@@ -249,31 +290,71 @@ class _Attempt:
             rpc=rpc,
             job_id=self._mode.job_id,
         )
+        leases = asyncio.ensure_future(self._renew_leases(job_manager))
+        outcome = None
         try:
             with watching_memory(configuration, SKEIN_BYTES):
-                return await self._until_the_end(job_manager, kept, address, proxied_port)
+                outcome = await self._until_the_end(job_manager, kept, address, proxied_port)
+            if outcome is not None:
+                write_outcome(container.folder, outcome.status, outcome.diagnostics)
+            return outcome
         finally:
+            leases.cancel()
             killed = self._killed.is_set()
             logger.info("JobManager shuts down%s", " at once" if killed else "")
-            closed = job_manager.close("the application ends", 0.0 if killed else END_GRACE_S)
-            if kept is None:
-                await asyncio.gather(closed, self._remove_folder())
-            else:
-                await closed
-                # The folder stays if another attempt will go on with the jobs. If none comes, the
-                # next client removes it.
-                if not job_manager.abandoned:
-                    await self._remove_folder()
+            if outcome is None:
+                job_manager.abandon()  # the next JobManager recovers the jobs
+            await job_manager.close("the application ends", 0.0 if killed else END_GRACE_S)
             await driver.close()
             if not killed:
                 await control.stop()
                 await asyncio.gather(direct.close(), proxied.close())
 
-    async def _take_over(self) -> KeptJobs | None:
-        """The application's jobs, where there may be another attempt that goes on with them."""
-        if self._configuration.get(options.YARN_ATTEMPTS) == 1:
-            return None
-        return await take_over(join((await self._files).url, "high-availability"))
+    def _listen(self, control: ControlServer) -> tuple[int, bool]:
+        """Bind the RPC port. Return it, and whether the previous JobManager had the same one."""
+        configuration, port_file = self._configuration, self._container.folder / _PORT_FILE
+        ports = configuration.get(options.YARN_MASTER_PORT)
+        if configuration.contains(options.HA_PORT):
+            ports = [configuration.get(options.HA_PORT)]
+        # TaskManagers keep dialing the port of the JobManager that requested them.
+        previous = (
+            [int(text) for text in port_file.read_text().split()] if port_file.exists() else []
+        )
+        host = configuration.get(options.JOBMANAGER_BIND_HOST)
+        certificates = internal_certificates(configuration, self._secret, ANYWHERE)
+        for candidate in (*previous, *ports):
+            with suppress(ClusterError):
+                port = control.listen(host, candidate, certificates)
+                port_file.write_text(str(port))
+                return port, port in previous
+        raise ClusterError(
+            f"no port of {options.YARN_MASTER_PORT.key} is free on {self._container.host}",
+            hint="allow a larger range, such as 50100-50200",
+        )
+
+    async def _take_over(self) -> KeptJobs:
+        """Become the leader of the application's job store."""
+        folder, storage_dir = await self._files, self._configuration.get(options.HA_STORAGE_DIR)
+        registry = JobRegistry(
+            JobRecords(self._specification.base_url),
+            self._container.application_id,
+            partial(yarn_rest.has_ended, yarn_rest.resource_managers()),
+            self._configuration,
+        )
+        url = await asyncio.to_thread(folder.job_store, storage_dir)
+        is_awaited = self._configuration.get(options.YARN_ATTEMPTS) > 1
+        return await take_over(url, is_awaited, registry)
+
+    async def _renew_leases(self, job_manager: JobManager) -> None:
+        """Keep the archives that new containers and slots need from expiring."""
+        while True:
+            await asyncio.sleep(_LEASE_CHECK_S)
+            for url in {*self._specification.archives, *job_manager.stored_archives()}:
+                try:
+                    now_ms = job_manager.now_ms()
+                    await asyncio.to_thread(renew_lease, filesystem(url), url, now_ms)
+                except (FlowyarnError, OSError) as error:
+                    logger.warning("Cannot renew the lease of %s; retrying later: %s", url, error)
 
     def _rest_servers(
         self,
@@ -302,7 +383,7 @@ class _Attempt:
     async def _until_the_end(
         self,
         job_manager: JobManager,
-        kept: KeptJobs | None,
+        kept: KeptJobs,
         address: JobManagerAddress,
         proxied_port: int,
     ) -> Outcome | None:
@@ -310,13 +391,11 @@ class _Attempt:
         work = asyncio.ensure_future(self._mode.run(job_manager, address.rest, self._keep))
         killed = asyncio.ensure_future(self._killed.wait())
         stopped = asyncio.ensure_future(self._told_to_stop.wait())
-        waiting: set[asyncio.Future[Any]] = {work, killed, stopped, announced}
-        if kept is not None:
-            waiting.add(kept.deposed)
+        waiting: set[asyncio.Future[Any]] = {work, killed, stopped, announced, kept.deposed}
         try:
             while True:
                 done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-                if killed in done or (kept is not None and kept.deposed in done):
+                if killed in done or kept.deposed in done:
                     job_manager.abandon()  # another attempt goes on, or will
                     return None
                 if announced in done:
@@ -334,7 +413,7 @@ class _Attempt:
                 one.cancel()
 
     async def _kept(self, outcome: Outcome) -> Outcome:
-        """Have it known to a later attempt, which YARN begins unless this one succeeded."""
+        """Store the outcome for a later attempt, in case YARN never learns it."""
         if outcome.status != "SUCCEEDED" and not self._mode.job_id:
             name, application_id = self._specification.name, self._container.application_id
             result = result_of_program(outcome, application_id, name)
@@ -366,6 +445,7 @@ class _Attempt:
         proxy = await self._yarn.add_page(SKEIN_ROUTE, target, "flowyarn")
         address = replace(address, proxy=f"{proxy}/")
         folder = await self._files
+        await self._mode.wait_until_ready()
         await asyncio.to_thread(self._write_address, folder, address)
         await self._yarn.publish(ADDRESS_KEY, address.to_json())
         logger.info("announced proxy=%s folder=%s", proxy, folder.url)
@@ -381,13 +461,6 @@ class _Attempt:
         if (failed_calls := await asyncio.to_thread(archive_of, job.id)) is not None:
             await asyncio.to_thread(folder.write_failed_calls, job.id, failed_calls)
         await asyncio.to_thread(folder.write_result, result)
-
-    async def _remove_folder(self) -> None:
-        try:
-            folder = await self._files
-            await asyncio.to_thread(folder.remove)
-        except FlowyarnError as error:
-            logger.warning("the application's folder could not be removed: %s", error)
 
 
 def in_container(configuration: Configuration, container: YarnContainer) -> Configuration:

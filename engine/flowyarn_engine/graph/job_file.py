@@ -9,6 +9,7 @@ from typing import IO, Final
 
 from google.protobuf.message import DecodeError
 
+from flowyarn.config import options
 from flowyarn.errors import ClusterError
 from flowyarn_engine.graph import job_graph_pb2 as pb
 
@@ -16,8 +17,30 @@ from flowyarn_engine.graph import job_graph_pb2 as pb
 #: it runs for, and in which version, as JSON (`deployment.applied_jobs`).
 APPLIED: Final = "$internal.applied"
 
+#: The kind of operators that send records to the client.
+COLLECT_KIND: Final = "CollectSpec"
+
 _GRAPH: Final = "job_graph"
 _BLOBS: Final = "blobs/"
+
+
+def has_collect_sink(graph: pb.JobGraph) -> bool:
+    """Return whether the job sends records to its client."""
+    return any(
+        operator.kind == COLLECT_KIND for vertex in graph.vertices for operator in vertex.operators
+    )
+
+
+def is_query(graph: pb.JobGraph) -> bool:
+    """Return whether the job's only effect is to send records to its client."""
+    kinds = {operator.kind for vertex in graph.vertices for operator in vertex.operators}
+    return COLLECT_KIND in kinds and not any("Sink" in kind or "Print" in kind for kind in kinds)
+
+
+def is_recorded(graph: pb.JobGraph) -> bool:
+    """Return whether a job gets a record on YARN; see `flowyarn.hadoop.job_records`."""
+    is_checkpointed = options.CHECKPOINT_INTERVAL.key in graph.configuration and not graph.batch
+    return APPLIED in graph.configuration or (is_checkpointed and not has_collect_sink(graph))
 
 
 def write_job(file: Path | IO[bytes], graph: pb.JobGraph, blobs: Mapping[str, bytes]) -> None:

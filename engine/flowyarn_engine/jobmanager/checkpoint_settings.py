@@ -24,7 +24,7 @@ from flowyarn.errors import ConfigurationError
 from flowyarn_engine.checkpoint.coordinator import CheckpointSettings
 from flowyarn_engine.checkpoint.files import PRIVATE
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
-from flowyarn_engine.jobmanager.operator_events import has_collect_sink
+from flowyarn_engine.graph.job_file import has_collect_sink
 
 #: The largest state that a task may send with its acknowledgement, whatever the option allows: it
 #: is one message (`rpc.frames.FRAME_BYTES_MAX`) with other things in it.

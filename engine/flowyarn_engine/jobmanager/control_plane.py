@@ -16,6 +16,7 @@ from collections.abc import Callable
 from flowyarn.config import options
 from flowyarn_engine.checkpoint.coordinator import CHECKPOINT_TIMER
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
+from flowyarn_engine.graph.job_file import is_query
 from flowyarn_engine.jobmanager import dispatcher as dispatching
 from flowyarn_engine.jobmanager import job_messages as jobs
 from flowyarn_engine.jobmanager import resource_manager as resources
@@ -147,6 +148,8 @@ class ControlPlane:
         match event:
             case Begin():
                 self._out.append(StartTimer(HEARTBEAT_TIMER, self.settings.heartbeat_interval_ms))
+                if self.workers is not None:
+                    self._inner += self.workers.begin()
             case SubmitJob():
                 self._inner += self.dispatcher.handle(
                     dispatching.Submit(event.graph, event.recovered)
@@ -346,7 +349,12 @@ class ControlPlane:
         elif purpose == CLIENT_TIMER:
             self._out.append(ClientLost(subject))
             lost = failure("ClientLost", "its client has not been heard of for too long")
-            self._to_job(subject, jobs.Suspend(lost, event.at_ms))
+            master = self.dispatcher.job(subject)
+            # A query leaves nothing to resume.
+            if master is not None and is_query(master.graph):
+                self._to_job(subject, jobs.Cancel(event.at_ms))
+            else:
+                self._to_job(subject, jobs.Suspend(lost, event.at_ms))
         elif purpose == DEPLOYMENT_TIMER:
             self._to_job(subject, jobs.DeploymentDue(event.at_ms))
         elif purpose == RESTART_TIMER:

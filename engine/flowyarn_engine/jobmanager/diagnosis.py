@@ -13,6 +13,7 @@ Pure: `figures.py` takes the snapshots. Times are milliseconds since the epoch, 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from itertools import pairwise
 from typing import Final
 
@@ -59,6 +60,20 @@ MEMORY_NEAR: Final = 0.9
 MEMORY_MS: Final = 1 * _MINUTE
 #: A bottleneck counts as waiting for the outside if its functions do so for this share of its work.
 MOSTLY_WAITS: Final = 0.7
+#: A call is reported as blocked after this long.
+BLOCKED_MS: Final = 1 * _MINUTE
+#: Broken checkpoint storage and implausible watermarks are reported after this long.
+CONFIRMED_MS: Final = 30_000
+#: September 2001 in seconds. As milliseconds, later times in seconds fall into January 1970.
+SECONDS_MIN: Final = 1_000_000_000
+#: A watermark is in the far future if it is this much ahead of the clock.
+FUTURE_MS: Final = 24 * 60 * _MINUTE
+#: The share of late records from which a stalled watermark counts as the result of an outlier.
+MOSTLY_LATE: Final = 0.5
+#: Memory is reported as growing if it has grown steadily for the first time span, and will reach
+#: the limit within the second one.
+GROWTH_MS: Final = 1 * _MINUTE
+GROWTH_HORIZON_MS: Final = 20 * _MINUTE
 
 
 class Finding(Struct, frozen=True):
@@ -102,6 +117,28 @@ class MemoryFigures(Struct, frozen=True):
     since_ms: int
 
 
+class BlockedFigures(Struct, frozen=True):
+    """A call that does not return. See `BlockedCall` in control.proto.
+
+    Attributes:
+        task: The name of the task that made the call, or "" if it is unknown.
+    """
+
+    task: str
+    duration_ms: int
+    user_frame: str = ""
+    inner_frame: str = ""
+    holds_gil: bool = False
+
+
+class StorageFigures(Struct, frozen=True):
+    """A checkpoint directory that cannot be "read" or "written", and since when."""
+
+    directory: str
+    access: str
+    since_ms: int
+
+
 class SubtaskFigures(Struct, frozen=True):
     """A subtask that runs, or has ended: then it has the last watermark, and nothing to do.
 
@@ -120,6 +157,8 @@ class SubtaskFigures(Struct, frozen=True):
         waits: the part of `busy` in which its functions waited for the outside.
         late: None: it drops no records as late.
         memory: None: its slot has memory to spare, or no limit.
+        memory_samples: (time, bytes) of its slot over the last GROWTH_MS.
+        memory_limit: The slot's limit in bytes, or 0.
     """
 
     busy: float = 0.0
@@ -138,6 +177,8 @@ class SubtaskFigures(Struct, frozen=True):
     waits: float = 0.0
     late: LateFigures | None = None
     memory: MemoryFigures | None = None
+    memory_samples: tuple[tuple[int, int], ...] = ()
+    memory_limit: int = 0
 
 
 class Input(Struct, frozen=True):
@@ -203,6 +244,8 @@ class JobFigures(Struct, frozen=True):
         checkpoints: None: it takes none by itself.
         state_bytes: how large its state was, every SIZE_EVERY_MS, the newest last.
         put_aside: how many records are put aside because functions fail on them.
+        blocked: The calls that do not return.
+        storage: None if no request to the checkpoint storage is outstanding.
     """
 
     now_ms: int
@@ -213,20 +256,144 @@ class JobFigures(Struct, frozen=True):
     checkpoints: CheckpointFigures | None = None
     state_bytes: tuple[int, ...] = ()
     put_aside: int = 0
+    blocked: tuple[BlockedFigures, ...] = ()
+    storage: StorageFigures | None = None
 
 
 def diagnose(job: JobFigures) -> tuple[Finding, ...]:
     """What is wrong with a job, the gravest first."""
-    found = [*_same_error(job), *_put_aside(job)]
-    if job.runs_since_ms is not None:
-        # A bottleneck explains why a source falls behind, so only the bottleneck is reported.
-        slow = [*_bottleneck(job)] or [*_falls_behind(job)]
-        found += [*_memory(job), *_event_time(job), *_late(job), *slow]
-        found += [*_checkpoint(job, job.runs_since_ms), *_state(job)]
-    return tuple(found)
+    stalls = [*_blocked(job), *_storage(job)]
+    findings = [*stalls, *_same_error(job), *_put_aside(job)]
+    if job.runs_since_ms is None:
+        return tuple(findings)
+    findings += [*_memory(job)] or [*_memory_growth(job)]
+    # A cause replaces its symptoms.
+    if not stalls:
+        timestamps = [*_seconds(job), *_future_timestamp(job)]
+        findings += timestamps or [*_event_time(job), *_late(job)]
+        findings += [*_bottleneck(job)] or [*_falls_behind(job)]
+        findings += _checkpoint(job, job.runs_since_ms)
+    return (*findings, *_state(job))
 
 
 # --------------------------------------------------------------------------------------- rules
+
+
+def _blocked(job: JobFigures) -> Iterator[Finding]:
+    """A call has not returned for BLOCKED_MS. Each location is reported once."""
+    calls = sorted(job.blocked, key=lambda call: (not call.task, -call.duration_ms))
+    locations = set()
+    for call in calls:
+        location = call.user_frame or call.inner_frame
+        if call.duration_ms < BLOCKED_MS or location in locations:
+            continue
+        locations.add(location)
+        sentence = f"{call.task or 'A task'} has been blocked for {_span(call.duration_ms)} in "
+        sentence += location
+        if call.user_frame and call.inner_frame:
+            sentence += f", which is in {call.inner_frame}"
+        advice = "give the call a timeout, and check the system that it waits for"
+        if call.holds_gil:
+            sentence += ", in native code that holds the GIL"
+            advice = "bound the work of that call; a regular expression may be backtracking"
+        yield Finding("blocked", sentence, advice, job.now_ms - call.duration_ms)
+
+
+def _storage(job: JobFigures) -> Iterator[Finding]:
+    """The checkpoint storage has failed or not answered for CONFIRMED_MS."""
+    storage = job.storage
+    if storage is not None and job.now_ms - storage.since_ms >= CONFIRMED_MS:
+        yield Finding(
+            "checkpoint-storage",
+            f"Checkpoint storage has been failing for {_span(job.now_ms - storage.since_ms)}: "
+            f"{storage.directory} cannot be {storage.access}",
+            "check its file system, permissions and quota; the JobManager's log has the error",
+            storage.since_ms,
+        )
+
+
+def _watermark_origins(job: JobFigures, vertex: VertexFigures) -> list[_Part]:
+    """Return the subtask that generates the watermark of a vertex, as a list of at most one."""
+    upstream = _parts_behind(vertex, {other.id: other for other in job.vertices})
+    own = [(vertex, min(vertex.subtasks, key=lambda subtask: _event_time_of((vertex, subtask))))]
+    parts = [*(level[0] for level in reversed(upstream)), *own]
+    return [part for part in parts if part[1].watermark not in (None, MAX_WATERMARK)][:1]
+
+
+def _seconds(job: JobFigures) -> Iterator[Finding]:
+    """Windows or timers wait for a watermark that is a plausible time in seconds."""
+    assert job.runs_since_ms is not None, "only running jobs have watermarks"
+    if job.now_ms - job.runs_since_ms < CONFIRMED_MS:
+        return
+    for vertex in job.vertices:
+        if not any(subtask.awaits_event_time for subtask in vertex.subtasks):
+            continue
+        for origin, subtask in _watermark_origins(job, vertex):
+            if SECONDS_MIN <= (subtask.watermark or 0) <= (job.now_ms + FUTURE_MS) // 1000:
+                yield Finding(
+                    "timestamps-in-seconds",
+                    f"The timestamps of {origin.name} look like seconds: its watermark is "
+                    f"{_date(subtask.watermark or 0)}, so windows last 1,000 times too long",
+                    "return milliseconds from the timestamp assigner; in SQL, use "
+                    "TO_TIMESTAMP_LTZ(seconds, 0)",
+                    job.runs_since_ms,
+                )
+                return
+
+
+def _future_timestamp(job: JobFigures) -> Iterator[Finding]:
+    """A watermark has jumped ahead of the records, and has not moved for CONFIRMED_MS."""
+    for vertex in job.vertices:
+        late = [subtask.late for subtask in vertex.subtasks if subtask.late is not None]
+        dropped = sum(figures.dropped for figures in late)
+        is_mostly_late = (
+            dropped >= MOSTLY_LATE * sum(figures.taken for figures in late)
+            and max((f.last_ms - f.first_ms for f in late), default=0) >= CONFIRMED_MS
+        )
+        if not (is_mostly_late or any(edge.keyed for edge in vertex.inputs)):
+            continue
+        for origin, subtask in _watermark_origins(job, vertex):
+            watermark, since_ms = subtask.watermark or 0, subtask.watermark_since_ms
+            is_stalled = subtask.records_since_ms - since_ms >= CONFIRMED_MS
+            if is_stalled and (is_mostly_late or watermark > job.now_ms + FUTURE_MS):
+                yield Finding(
+                    "future-timestamp",
+                    f"A far-future timestamp has moved the watermark of {origin.name} to "
+                    f"{_date(watermark)}, so later records are late"
+                    + (f": {vertex.name} has dropped {dropped:,.0f}" if dropped else ""),
+                    "filter implausible timestamps before the watermark strategy, and restart "
+                    "from a savepoint that precedes that record",
+                    since_ms,
+                )
+                return
+
+
+def _memory_growth(job: JobFigures) -> Iterator[Finding]:
+    """A slot's memory grows steadily toward its limit. The first such slot is named."""
+    for vertex in job.vertices:
+        for index, subtask in enumerate(vertex.subtasks):
+            samples = subtask.memory_samples
+            if len(samples) < 4 or samples[-1][0] - samples[0][0] < GROWTH_MS:
+                continue
+            (since_ms, first), (last_ms, used) = samples[0], samples[-1]
+            thirds = [samples[part * (len(samples) - 1) // 3][1] for part in range(4)]
+            # A warm-up levels off, and a step grows only once.
+            if used <= first or any(5 * (b - a) < used - first for a, b in pairwise(thirds)):
+                continue
+            bytes_per_ms = (used - first) / (last_ms - since_ms)
+            left_ms = int((subtask.memory_limit - used) / bytes_per_ms)
+            if left_ms <= GROWTH_HORIZON_MS:
+                yield Finding(
+                    "memory-grows",
+                    f"Memory is growing by {bytes_per_ms * _MINUTE / (1 << 20):,.0f} MiB per "
+                    f"minute: the slot of subtask {index + 1} uses {used >> 20:,} of "
+                    f"{subtask.memory_limit >> 20:,} MiB, and will be killed in about "
+                    f"{_span(max(left_ms, 0))}",
+                    "if the checkpoints do not grow too, look for a list or cache in your "
+                    "functions; otherwise set a state TTL or use `state.backend.type: rocksdb`",
+                    since_ms,
+                )
+                return
 
 
 def _same_error(job: JobFigures) -> Iterator[Finding]:
@@ -511,6 +678,13 @@ def _checkpoint(job: JobFigures, runs_since_ms: int) -> Iterator[Finding]:
         told += ": the last one failed"
     advice = "a restart would do all since then again: see what its Checkpoints say"
     yield Finding("checkpoint", told, advice, since_ms)
+
+
+def _date(timestamp_ms: int) -> str:
+    try:
+        return f"{datetime.fromtimestamp(timestamp_ms / 1000, UTC):%Y-%m-%d %H:%M} UTC"
+    except (ValueError, OverflowError, OSError):
+        return f"{timestamp_ms} ms"
 
 
 def _span(duration_ms: int) -> str:

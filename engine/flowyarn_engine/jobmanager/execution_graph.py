@@ -33,6 +33,7 @@ class Execution(Struct, eq=False):
         allocation_id, resource_id, host: where it runs, once it is deployed.
         metrics: the newest counters that its TaskManager sent.
         values: the newest metrics of its operators, "<operator name>.<metric>".
+        blocked: The call in which its thread is stuck, if there is one.
         has_run: it has come to its records, even if it was to be cancelled by then.
         restored_id: the checkpoint of this job that it began with; 0: none.
     """
@@ -47,6 +48,7 @@ class Execution(Struct, eq=False):
     failure: pb.Failure | None = None
     metrics: pb.IoMetrics = field(default_factory=pb.IoMetrics)
     values: dict[str, float] = field(default_factory=dict)
+    blocked: pb.BlockedCall | None = None
     has_run: bool = False
     restored_id: int = 0
 
@@ -374,3 +376,4 @@ class ExecutionGraph:
             if not subtask.current.state.terminal:
                 subtask.current.metrics = metrics.io
             subtask.current.values = dict(metrics.values)
+            subtask.current.blocked = metrics.blocked if metrics.HasField("blocked") else None

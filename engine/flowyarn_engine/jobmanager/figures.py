@@ -7,10 +7,11 @@ of their subtasks.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn.records.batch import MAX_WATERMARK
@@ -18,12 +19,14 @@ from flowyarn.system.text import shortened
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager import diagnosis
 from flowyarn_engine.jobmanager.diagnosis import (
+    BlockedFigures,
     CheckpointFigures,
     ErrorFigures,
     Input,
     JobFigures,
     LateFigures,
     MemoryFigures,
+    StorageFigures,
     SubtaskFigures,
     VertexFigures,
 )
@@ -60,6 +63,7 @@ class _Past(Struct):
     taken: float = 0.0
     late: LateFigures | None = None
     memory: MemoryFigures | None = None
+    memory_samples: tuple[tuple[int, int], ...] = ()
 
 
 class Examiner:
@@ -68,16 +72,35 @@ class Examiner:
     def __init__(self) -> None:
         #: Attempt id -> its earlier figures, for current attempts only.
         self._past: dict[str, _Past] = {}
+        #: Job ID -> `storage_successes` while a request is outstanding, and since when.
+        self._storage_waits: dict[str, tuple[int, int]] = {}
 
     def examine(self, jobs: Iterable[JobMaster], now_ms: int) -> None:
         """Look at all jobs; those that neither run nor are restarted have nothing wrong."""
         before, self._past = self._past, {}
+        waits, self._storage_waits = self._storage_waits, {}
         for master in jobs:
             if master.status in (JobStatus.RUNNING, JobStatus.RESTARTING):
-                master.findings = diagnosis.diagnose(self._figures(master, before, now_ms))
+                figures = replace(
+                    self._figures(master, before, now_ms),
+                    blocked=tuple(_blocked(master)),
+                    storage=self._storage(master, waits.get(master.job_id), now_ms),
+                )
+                master.findings = diagnosis.diagnose(figures)
                 master.trend.add(master.executions, now_ms)
             else:
                 master.findings = ()
+
+    def _storage(
+        self, master: JobMaster, previous: tuple[int, int] | None, now_ms: int
+    ) -> StorageFigures | None:
+        checkpoints = master.checkpoints
+        if checkpoints is None or not checkpoints.storage_waits:
+            return None
+        successes = checkpoints.storage_successes
+        since_ms = previous[1] if previous and previous[0] == successes else now_ms
+        self._storage_waits[master.job_id] = successes, since_ms
+        return StorageFigures(checkpoints.settings.folder, checkpoints.storage_waits, since_ms)
 
     def _figures(self, master: JobMaster, before: dict[str, _Past], now_ms: int) -> JobFigures:
         causes = [one for one in master.failures.restart_causes if not _is_rescaling(one)]
@@ -142,6 +165,8 @@ class Examiner:
         past.late = _late(past.late, dropped - past.dropped, io.records_in - past.taken, now_ms)
         past.dropped, past.taken = dropped, io.records_in
         past.memory = _memory(past.memory, values, now_ms)
+        if used := int(values.get("slotMemoryUsed", 0)):
+            past.memory_samples = _last_minute((*past.memory_samples, (now_ms, used)))
         return SubtaskFigures(
             busy=min(values.get("busyTimeMsPerSecond", 0) / 1000, 1.0),
             pressed=pressed,
@@ -159,7 +184,31 @@ class Examiner:
             waits=values.get("busyWaitingTimeMsPerSecond", 0) / 1000,
             late=past.late,
             memory=past.memory,
+            memory_samples=past.memory_samples,
+            memory_limit=int(values.get("slotMemoryMax", 0)),
         )
+
+
+def _blocked(master: JobMaster) -> Iterator[BlockedFigures]:
+    for subtask in master.executions.subtasks():
+        execution = subtask.current
+        call = execution.blocked
+        if call is None or not execution.state.alive:
+            continue
+        # The engine's own long calls are normal while it restores state or sorts a batch input.
+        is_streaming = execution.state is ExecutionState.RUNNING and not master.graph.batch
+        if call.user_frame or is_streaming:
+            is_caller = call.attempt_id == execution.attempt.id
+            task = shortened(subtask.task_name.rpartition("#")[0]) if is_caller else ""
+            frames = call.user_frame, call.inner_frame
+            yield BlockedFigures(task, call.duration_ms, *frames, call.holds_gil)
+
+
+def _last_minute(samples: tuple[tuple[int, int], ...]) -> tuple[tuple[int, int], ...]:
+    """Drop the samples that are not needed to cover GROWTH_MS."""
+    while len(samples) > 4 and samples[-1][0] - samples[1][0] >= diagnosis.GROWTH_MS:
+        samples = samples[1:]
+    return samples
 
 
 def _late(

@@ -16,6 +16,7 @@ from flowyarn_engine.checkpoint.history import CheckpointHistory
 from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata, SubtaskMetadata
 from flowyarn_engine.checkpoint.restore import Restore
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskSnapshot
+from flowyarn_engine.graph.job_file import has_collect_sink
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 from flowyarn_engine.jobmanager.checkpoint_settings import JobCheckpointSettings, committing_sinks
 from flowyarn_engine.jobmanager.execution_graph import ExecutionGraph, ExecutionVertex
@@ -25,7 +26,7 @@ from flowyarn_engine.jobmanager.job_messages import (
     ToTaskManager,
     UseStorage,
 )
-from flowyarn_engine.jobmanager.operator_events import collected, has_collect_sink
+from flowyarn_engine.jobmanager.operator_events import collected
 from flowyarn_engine.jobmanager.states import ExecutionState
 from flowyarn_engine.jobmanager.storage_messages import (
     CloseStorage,
@@ -65,6 +66,9 @@ class JobCheckpoints:
     Attributes:
         restored: what the current run began with; None: anew.
         history: what became of them.
+        storage_waits: The access to the storage that has not succeeded yet, "read" or "written",
+            or "". A failed write counts until the next one succeeds. Savepoints do not count.
+        storage_successes: Changes whenever the storage has proven to work.
         publishing: the storage has not said yet how the last publication ended.
         has_storage: a run begins by asking the storage. That of a job whose checkpoints are taken
             on demand is made with the first one: a job that never has any pays nothing.
@@ -77,6 +81,8 @@ class JobCheckpoints:
         self.restored: RestoredState | None = None
         self.history = CheckpointHistory(settings.shown, settings.retained)
         self.publishing = False
+        self.storage_waits = ""
+        self.storage_successes = 0
         self.has_storage = recovered or bool(settings.savepoint) or not settings.on_demand
         self._executions = executions
         self._job_id = executions.graph.job_id
@@ -99,6 +105,11 @@ class JobCheckpoints:
         self._coordinators = {one.id: one.name for one in operators if one.has_coordinator}
         self._committing = committing_sinks(executions.graph)
         self._collects = has_collect_sink(executions.graph)
+
+    @property
+    def was_opened(self) -> bool:
+        """Whether this JobManager has found out what the job starts from."""
+        return self._core is not None
 
     @property
     def commits(self) -> bool:
@@ -130,6 +141,7 @@ class JobCheckpoints:
         Raises:
             StateError: it does not fit the job.
         """
+        self._storage_succeeded("read")
         if self._core is None:
             self._core = CheckpointCoordinator(self._job_id, self.settings.schedule, event.next_id)
         self._take(event.state)
@@ -274,6 +286,8 @@ class JobCheckpoints:
         outcomes: list[Outcome] = []
         if isinstance(event, msg.Published | msg.NotPublished):
             self.publishing = False
+        if isinstance(event, msg.FolderMade | msg.Published):
+            self._storage_succeeded("written")
         commands = self._core.handle(event)
         self.history.observe(event, commands)
         for command in commands:
@@ -406,7 +420,17 @@ class JobCheckpoints:
                 )
         return content
 
+    def _storage_succeeded(self, access: str) -> None:
+        # A storage that is full or read-only can still be read.
+        if access == "written" or self.storage_waits == access:
+            self.storage_waits = ""
+            self.storage_successes += 1
+
     def _use(self, action: StorageAction) -> UseStorage:
+        if isinstance(action, OpenStorage):
+            self.storage_waits = self.storage_waits or "read"
+        elif isinstance(action, msg.MakeFolder | PublishMetadata) and action.savepoint is None:
+            self.storage_waits = "written"
         return UseStorage(self._job_id, action)
 
     def _to_coordinators(self, message: pb.ToSlot) -> ToCoordinators:

@@ -78,6 +78,7 @@ class JobManager:
         driver, workers: who brings TaskManagers, and how they are asked for; None: they come by
             themselves.
         archivist: writes down what is told of jobs that have ended; None: nobody does.
+        restarts: The number of JobManagers that have preceded this one in its YARN application.
 
     Attributes:
         archives: by job: what was told of those that ended under earlier JobManagers.
@@ -103,7 +104,9 @@ class JobManager:
         driver: WorkerDriver | None = None,
         workers: working.WorkerSettings | None = None,
         archivist: Archivist | None = None,
+        restarts: int = 0,
     ) -> None:
+        self.restarts = restarts
         self.configuration = configuration
         self.epoch = epoch
         self.started_ms = clock.now_ms()
@@ -189,19 +192,22 @@ class JobManager:
             self._driver.start(WorkerEvents(self._post, self.now_ms))
         self._post(cp.Begin(self.now_ms()))
 
-    async def recover(self, *, begins_empty: bool = False) -> None:
+    async def recover(self, *, begins_empty: bool = False, is_failure: bool = False) -> None:
         """Go on with the jobs that earlier JobManagers have left, and show those that have ended.
 
         Call it before any client or TaskManager is served.
 
         Args:
             begins_empty: those that are to go on are suspended instead.
+            is_failure: Whether jobs without checkpoints follow their restart strategies.
 
         Raises:
             FlowyarnError: one of them cannot be read. Then none has begun, and all stay there.
         """
         if self._recovery is not None:
-            self.archives |= await self._recovery.recover(begins_empty=begins_empty)
+            self.archives |= await self._recovery.recover(
+                begins_empty=begins_empty, is_failure=is_failure
+            )
 
     async def close(
         self,
@@ -377,6 +383,12 @@ class JobManager:
     def jobs(self) -> list[views.JobSummary]:
         """All jobs that run or ended lately, the oldest first."""
         return list(map(self.ends.summary, self._plane.dispatcher.jobs()))
+
+    def stored_archives(self) -> set[str]:
+        """Return the URLs of the shared archives that running jobs need."""
+        masters = self._plane.dispatcher.jobs()
+        graphs = [master.graph for master in masters if not master.status.is_terminal_state()]
+        return {url for graph in graphs for url in graph.environment.stored.values()}
 
     def overview(self) -> views.ClusterView:
         """The cluster in numbers."""

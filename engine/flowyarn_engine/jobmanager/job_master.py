@@ -161,6 +161,7 @@ class JobMaster:
         self._strategy = strategy
         self._repetition = Repetition()
         self._restart_due = False
+        self._fails_without_checkpoint: pb.Failure | None = None
         #: The final status of a job that is ending.
         self._ends_as = JobStatus.FAILED
         self._restarts_regions = restarts_regions
@@ -283,9 +284,33 @@ class JobMaster:
             lost = failure("JobManagerLost", LOST_RESULTS, hint=LOST_RESULTS_HINT)
             self._fail(record_of(lost, at_ms, None))
             return
+        reason = self._why_not_recovered()
+        if self.checkpoints is not None and self.checkpoints.settings.at_end:
+            # A batch job that has published its final checkpoint only has to commit it.
+            self._fails_without_checkpoint = reason
+        elif reason is not None:
+            self._fail(record_of(reason, at_ms, None))
+            return
         self._enter(JobStatus.CREATED, at_ms)
         self._enter(JobStatus.RUNNING, at_ms)
         self._run(at_ms)
+
+    def _why_not_recovered(self) -> pb.Failure | None:
+        """Ask the restart strategy whether a recovered job without checkpoints starts over."""
+        has_interval = self.checkpoints and self.checkpoints.settings.schedule.interval_ms > 0
+        if self.recovered is None or not self.recovered.is_failure or has_interval:
+            return None
+        # The strategy is new, so it learns the earlier failures first. The last one is this loss.
+        causes = [c for c in self.failures.restart_causes if c.failure.error_class != RESCALING]
+        decision = [self._strategy.handle(TaskFailed(cause.at_ms)) for cause in causes][-1]
+        if not isinstance(decision, GiveUp):
+            return None
+        return failure(
+            "JobManagerLost",
+            "the JobManager failed, and the job has no checkpoints to resume from",
+            detail=f"it was not restarted: {decision.why}",
+            hint="enable checkpointing, or set restart-strategy.type to start over",
+        )
 
     def _run(self, at_ms: int, region: list[ExecutionVertex] | None = None) -> None:
         """Start everything, coordinators first; they need to know what the job begins with.
@@ -598,6 +623,9 @@ class JobMaster:
             detail, hint = error.detail or "", error.hint or ""
             reason = failure("StateError", error.message, detail=detail, hint=hint)
             self._fail(record_of(reason, at_ms, None))
+            return
+        if self._fails_without_checkpoint is not None and not checkpoints.restored_id:
+            self._fail(record_of(self._fails_without_checkpoint, at_ms, None))
             return
         # Only a region of the job restarts, so the coordinators are still running.
         if self._coordinators.alive:

@@ -302,8 +302,11 @@ class Recovered(Struct, frozen=True):
         restarts: how often it has been restarted; where it goes on, this time included.
         end: how it ended; None: it goes on.
         past: what it has behind it, where it goes on.
+        is_failure: Whether the restart strategy of a job without periodic checkpoints decides.
+            Otherwise the job always runs again.
     """
 
     restarts: int
     end: JobEnd | None = None
     past: JobPast = NO_PAST
+    is_failure: bool = False

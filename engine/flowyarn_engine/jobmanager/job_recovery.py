@@ -77,11 +77,12 @@ class JobRecovery:
             self._blobs.drop(graph.job_id)
             raise
 
-    async def recover(self, *, begins_empty: bool) -> dict[str, Archive]:
+    async def recover(self, *, begins_empty: bool, is_failure: bool) -> dict[str, Archive]:
         """Submit the jobs that earlier JobManagers have left, and show those that have ended.
 
         Args:
             begins_empty: jobs that would go on are suspended instead.
+            is_failure: See `Recovered`.
 
         Returns:
             by job: what there is to tell of those that have ended.
@@ -105,7 +106,7 @@ class JobRecovery:
                 self._suspend(job, now_ms)
             else:
                 logger.info("job of an earlier JobManager goes on job=%s", job.graph.job_id)
-                recovered = Recovered(job.restarts + 1, None, job.past)
+                recovered = Recovered(job.restarts + 1, None, job.past, is_failure)
                 self._post(cp.SubmitJob(job.graph, now_ms, recovered))
         return archives
 

@@ -21,6 +21,7 @@ from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager.checkpoint_settings import JobCheckpointSettings
 from flowyarn_engine.jobmanager.job_master import JobMaster
 from flowyarn_engine.jobmanager.job_messages import JobEnd, JobPast
+from flowyarn_engine.jobmanager.job_registry import JobRegistry, ending_of
 from flowyarn_engine.jobmanager.job_store import JobStore, StoredJob
 from flowyarn_engine.rpc import control_pb2 as pb
 
@@ -39,6 +40,7 @@ class KeptJobs:
         store: the jobs, of which this JobManager is the leader.
         epoch: the leader's.
         awaited: somebody sees to it that there is a next JobManager, so clients wait for it.
+        registry: Records the jobs beyond the lifetime of the cluster. Only YARN has one.
 
     Attributes:
         epoch, awaited: the same.
@@ -46,7 +48,10 @@ class KeptJobs:
             that this one does counts any more, and it has to end.
     """
 
-    def __init__(self, store: JobStore, epoch: int, awaited: bool = True) -> None:
+    def __init__(
+        self, store: JobStore, epoch: int, awaited: bool = True, registry: JobRegistry | None = None
+    ) -> None:
+        self._registry = registry
         self.epoch = epoch
         self.awaited = awaited
         self.deposed: asyncio.Future[NotLeaderError] = asyncio.get_running_loop().create_future()
@@ -77,6 +82,8 @@ class KeptJobs:
         """
 
         def add() -> None:
+            if self._registry is not None:
+                self._registry.admit(graph, checkpoints.folder if checkpoints else "", at_ms)
             if checkpoints is not None and checkpoints.enabled:
                 folder = checkpoints.folder
                 CheckpointStore(files_of(folder), folder, self.epoch).submit(checkpoints.mode)
@@ -135,13 +142,19 @@ class KeptJobs:
             archive: gives what is to be told of it; called on another thread.
         """
         job_id, end = master.job_id, end_of(master, retained)
+        ending = ending_of(master, retained)
         self._ending.add(job_id)
 
         def done() -> None:
             self._ending.discard(job_id)
             then()
 
-        self._submit(self._insist, lambda: self._store.ended(job_id, end, archive()), done)
+        def store() -> None:
+            self._store.ended(job_id, end, archive())
+            if self._registry is not None and ending is not None:
+                self._registry.ended(ending)
+
+        self._submit(self._insist, store, done)
 
     def is_ending(self, job_id: str) -> bool:
         """Whether a job has ended and that is not kept yet: a later JobManager might go on."""

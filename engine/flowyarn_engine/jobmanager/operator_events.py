@@ -9,23 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
-from flowyarn_engine.graph.job_graph_pb2 import JobGraph
+from flowyarn_engine.graph.job_file import COLLECT_KIND
 from flowyarn_engine.jobmanager.execution_graph import ExecutionGraph, ExecutionVertex
 from flowyarn_engine.jobmanager.job_messages import Collected, ToCoordinators, ToTaskManager
 from flowyarn_engine.rpc import control_pb2 as pb
 
 #: The event of a collecting sink that takes no more records until the next checkpoint is complete.
 WANTS_CHECKPOINT = b"full"
-
-#: The kind of operators whose events go to the client, through buffers of the JobManager.
-COLLECT_KIND = "CollectSpec"
-
-
-def has_collect_sink(graph: JobGraph) -> bool:
-    """Return whether the job sends records to its client."""
-    return any(
-        operator.kind == COLLECT_KIND for vertex in graph.vertices for operator in vertex.operators
-    )
 
 
 def collected(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from random import Random
 
 from flowyarn.common.configuration import Configuration
@@ -50,13 +51,16 @@ def settings(configuration: Configuration, workers: WorkerSettings | None = None
     )
 
 
-def worker_settings(configuration: Configuration, *, minimum: int, prefix: str) -> WorkerSettings:
+def worker_settings(
+    configuration: Configuration, *, minimum: int, prefix: str, adopted: Iterable[str] = ()
+) -> WorkerSettings:
     """How TaskManagers are asked for, where a framework brings them.
 
     Args:
         configuration: the cluster's options.
         minimum: how many there are at least.
         prefix: begins their names.
+        adopted: The IDs of those that the previous JobManager has left running.
     """
     get = configuration.get
     registration = get(options.WORKER_REGISTRATION_TIMEOUT)
@@ -71,6 +75,7 @@ def worker_settings(configuration: Configuration, *, minimum: int, prefix: str) 
         failures_per_minute=get(options.WORKER_FAILURE_RATE),
         retry_interval_ms=get(options.WORKER_RETRY_INTERVAL).to_millis(),
         prefix=prefix,
+        adopted=tuple(adopted),
     )
 
 

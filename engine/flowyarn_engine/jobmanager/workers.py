@@ -35,6 +35,8 @@ NODE_WINDOW_MS = 600_000
 #: This many workers in a row are released because they have landed on an avoided node. The next one
 #: stays: there may be no other node.
 NODE_REFUSALS_MAX = 3
+#: An adopted worker is replaced if it has not registered after this long (ms).
+ADOPTION_TIMEOUT_MS = 30_000
 
 # ------------------------------------------------------------------------------------- events
 
@@ -135,6 +137,7 @@ class WorkerSettings(Struct, frozen=True):
         failures_per_minute: resourcemanager.start-worker.max-failure-rate.
         retry_interval_ms: resourcemanager.start-worker.retry-interval.
         prefix: begins the workers' names; no other JobManager of this application may have it.
+        adopted: The workers of the previous JobManager that are still running.
     """
 
     slots: int
@@ -145,6 +148,7 @@ class WorkerSettings(Struct, frozen=True):
     failures_per_minute: float = 10.0
     retry_interval_ms: int = 3_000
     prefix: str = "taskmanager-"
+    adopted: tuple[str, ...] = ()
 
 
 class WorkerState(Enum):
@@ -211,13 +215,18 @@ class Workers:
 
     def __init__(self, settings: WorkerSettings) -> None:
         self.settings = settings
-        self.workers: dict[str, Worker] = {}
+        self.workers = {name: Worker(name, WorkerState.ALLOCATED) for name in settings.adopted}
         self._number = 0
         self._missing = 0
         self._failures = _Failures()
         self._paused_until_ms: int | None = None
         self._node_refusals = 0
         self._framework_says = ""
+
+    def begin(self) -> list[WorkerCommand]:
+        """Start the registration timeouts of the adopted workers."""
+        timeout_ms = min(ADOPTION_TIMEOUT_MS, self.settings.registration_timeout_ms)
+        return [StartTimer((REGISTRATION_TIMER, name), timeout_ms) for name in self.workers]
 
     def handle(self, event: WorkerEvent) -> list[WorkerCommand]:
         """Take in what happened; gives what is to be done about that worker."""

@@ -124,7 +124,8 @@ class DataPlane:
                     f"slot {start.slot_id} was given no secret to prove data connections with",
                     hint="see security.internal.secret-file",
                 )
-            self.address = self._transport.listen(start.bind_host, start.work_dir, start.data_port)
+            ports = start.data_ports or (0,)
+            self.address = self._transport.listen(start.bind_host, start.work_dir, ports)
 
     def input_gate(self, deployment: pb.TaskDeployment) -> ChannelInputGate:
         """The gate of a subtask, its channels asked for."""

@@ -23,7 +23,8 @@ import tempfile
 import threading
 import time
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Final
@@ -110,7 +111,7 @@ class Transport:
         #: The ids of the slots that are being dialled.
         self._dialled: set[str] = set()
 
-    def listen(self, bind_host: str, work_dir: str, port: int = 0) -> pb.DataAddress:
+    def listen(self, bind_host: str, work_dir: str, ports: Sequence[int] = (0,)) -> pb.DataAddress:
         """Open the slot's doors; where they are (the TaskManager puts a name for a wildcard).
 
         On a loopback host there is no port unless it is encrypted: the Unix socket serves all.
@@ -121,8 +122,7 @@ class Transport:
         address = pb.DataAddress(slot_id=self._own.slot_id, task_manager=self._own.task_manager)
         try:
             if self._certificates is not None or not is_loopback(bind_host):
-                family = _family(bind_host)
-                listener = socket.create_server((bind_host, port), family=family, backlog=_BACKLOG)
+                listener = _first_free(bind_host, ports)
                 self._listeners.append(listener)
                 address.host, address.port = listener.getsockname()[:2]
             unix = socket.socket(socket.AF_UNIX)
@@ -134,6 +134,7 @@ class Transport:
         except OSError as error:
             for one in self._listeners:
                 one.close()
+            port = f"{ports[0]}-{ports[-1]}" if len(ports) > 1 else ports[0]
             raise ClusterError(
                 f"slot {self._own.slot_id} cannot listen on {bind_host}:{port} or in {work_dir}",
                 detail=str(error),
@@ -471,6 +472,13 @@ class _Opening:
         self._io.remove_reader(self._fd)
         self._io.remove_writer(self._fd)
         self._on_done(self)
+
+
+def _first_free(host: str, ports: Sequence[int]) -> socket.socket:
+    for port in ports[:-1]:
+        with suppress(OSError):
+            return socket.create_server((host, port), family=_family(host), backlog=_BACKLOG)
+    return socket.create_server((host, ports[-1]), family=_family(host), backlog=_BACKLOG)
 
 
 def _family(host: str) -> socket.AddressFamily:

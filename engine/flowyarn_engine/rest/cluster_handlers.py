@@ -123,7 +123,8 @@ class ClusterHandlers:
 
     def _own_metrics(self) -> dict[str, float]:
         memory = self._configuration.get(options.JOBMANAGER_MEMORY)
-        return metrics.job_manager_metrics(self._jobs.overview(), resident_bytes([]), memory)
+        values = metrics.job_manager_metrics(self._jobs.overview(), resident_bytes([]), memory)
+        return {**values, "numJobManagerRestarts": self._jobs.restarts}
 
     async def job_manager_logs(self, _: Request) -> Response:
         """The files in this process's log folder."""

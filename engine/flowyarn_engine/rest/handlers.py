@@ -77,7 +77,8 @@ class JobHandlers:
     async def jobs_overview(self, _: Request) -> Response:
         """Every job in a line; those that run first, as in Flink."""
         jobs = sorted(self._summaries(), key=lambda job: job["end-time"] >= 0)
-        return JSONResponse({"jobs": jobs})
+        restarts = {"jobmanager-restarts": self._jobs.restarts} if self._jobs.restarts else {}
+        return JSONResponse({"jobs": jobs, **restarts})
 
     def _summaries(self) -> list[metrics.Json]:
         archives = self._jobs.archives

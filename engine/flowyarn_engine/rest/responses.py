@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+from typing import Any
+
 import starlette.responses
 
 
@@ -9,3 +12,8 @@ class JSONResponse(starlette.responses.JSONResponse):
     """JSON that names its encoding: some clients of Flink's go by it."""
 
     media_type = "application/json; charset=UTF-8"
+
+    def render(self, content: Any) -> bytes:
+        """Encode the content. A lone surrogate, which a request may contain, is escaped."""
+        text = json.dumps(content, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+        return text.encode(errors="backslashreplace")

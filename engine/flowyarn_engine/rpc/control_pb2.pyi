@@ -264,7 +264,7 @@ class TaskState(_message.Message):
     def __init__(self, attempt: _Optional[_Union[ExecutionAttempt, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., metrics: _Optional[_Union[IoMetrics, _Mapping]] = ...) -> None: ...
 
 class TaskMetrics(_message.Message):
-    __slots__ = ("attempt_id", "io", "values")
+    __slots__ = ("attempt_id", "io", "values", "blocked")
     class ValuesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -275,10 +275,34 @@ class TaskMetrics(_message.Message):
     ATTEMPT_ID_FIELD_NUMBER: _ClassVar[int]
     IO_FIELD_NUMBER: _ClassVar[int]
     VALUES_FIELD_NUMBER: _ClassVar[int]
+    BLOCKED_FIELD_NUMBER: _ClassVar[int]
     attempt_id: str
     io: IoMetrics
     values: _containers.ScalarMap[str, float]
-    def __init__(self, attempt_id: _Optional[str] = ..., io: _Optional[_Union[IoMetrics, _Mapping]] = ..., values: _Optional[_Mapping[str, float]] = ...) -> None: ...
+    blocked: BlockedCall
+    def __init__(self, attempt_id: _Optional[str] = ..., io: _Optional[_Union[IoMetrics, _Mapping]] = ..., values: _Optional[_Mapping[str, float]] = ..., blocked: _Optional[_Union[BlockedCall, _Mapping]] = ...) -> None: ...
+
+class BlockedCall(_message.Message):
+    __slots__ = ("duration_ms", "user_frame", "inner_frame", "holds_gil", "attempt_id")
+    DURATION_MS_FIELD_NUMBER: _ClassVar[int]
+    USER_FRAME_FIELD_NUMBER: _ClassVar[int]
+    INNER_FRAME_FIELD_NUMBER: _ClassVar[int]
+    HOLDS_GIL_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPT_ID_FIELD_NUMBER: _ClassVar[int]
+    duration_ms: int
+    user_frame: str
+    inner_frame: str
+    holds_gil: bool
+    attempt_id: str
+    def __init__(self, duration_ms: _Optional[int] = ..., user_frame: _Optional[str] = ..., inner_frame: _Optional[str] = ..., holds_gil: bool = ..., attempt_id: _Optional[str] = ...) -> None: ...
+
+class Blocked(_message.Message):
+    __slots__ = ("attempt_ids", "call")
+    ATTEMPT_IDS_FIELD_NUMBER: _ClassVar[int]
+    CALL_FIELD_NUMBER: _ClassVar[int]
+    attempt_ids: _containers.RepeatedScalarFieldContainer[str]
+    call: BlockedCall
+    def __init__(self, attempt_ids: _Optional[_Iterable[str]] = ..., call: _Optional[_Union[BlockedCall, _Mapping]] = ...) -> None: ...
 
 class OperatorEvent(_message.Message):
     __slots__ = ("job_id", "operator_id", "subtask_index", "attempt_number", "payload", "after_checkpoint")
@@ -667,7 +691,7 @@ class ToTaskManager(_message.Message):
     def __init__(self, epoch: _Optional[str] = ..., hello: _Optional[_Union[Hello, _Mapping]] = ..., registered: _Optional[_Union[Registered, _Mapping]] = ..., refused: _Optional[_Union[Refused, _Mapping]] = ..., allocate_slot: _Optional[_Union[AllocateSlot, _Mapping]] = ..., free_slot: _Optional[_Union[FreeSlot, _Mapping]] = ..., deploy_tasks: _Optional[_Union[DeployTasks, _Mapping]] = ..., cancel_tasks: _Optional[_Union[CancelTasks, _Mapping]] = ..., for_slot: _Optional[_Union[ForSlot, _Mapping]] = ..., heartbeat: _Optional[_Union[HeartbeatRequest, _Mapping]] = ..., log_request: _Optional[_Union[LogRequest, _Mapping]] = ..., shutdown: _Optional[_Union[Shutdown, _Mapping]] = ..., hadoop_tokens: _Optional[_Union[HadoopTokens, _Mapping]] = ..., slot_addresses: _Optional[_Union[SlotAddresses, _Mapping]] = ...) -> None: ...
 
 class StartSlot(_message.Message):
-    __slots__ = ("slot_id", "task_manager", "job", "blob_dir", "work_dir", "secret", "bind_host", "epoch", "in_process", "data_port", "certificates", "sends_logs", "commits", "standstill_ms")
+    __slots__ = ("slot_id", "task_manager", "job", "blob_dir", "work_dir", "secret", "bind_host", "epoch", "in_process", "data_ports", "certificates", "sends_logs", "commits", "standstill_ms")
     SLOT_ID_FIELD_NUMBER: _ClassVar[int]
     TASK_MANAGER_FIELD_NUMBER: _ClassVar[int]
     JOB_FIELD_NUMBER: _ClassVar[int]
@@ -677,7 +701,7 @@ class StartSlot(_message.Message):
     BIND_HOST_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     IN_PROCESS_FIELD_NUMBER: _ClassVar[int]
-    DATA_PORT_FIELD_NUMBER: _ClassVar[int]
+    DATA_PORTS_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     SENDS_LOGS_FIELD_NUMBER: _ClassVar[int]
     COMMITS_FIELD_NUMBER: _ClassVar[int]
@@ -691,12 +715,12 @@ class StartSlot(_message.Message):
     bind_host: str
     epoch: str
     in_process: bool
-    data_port: int
+    data_ports: _containers.RepeatedScalarFieldContainer[int]
     certificates: Certificates
     sends_logs: bool
     commits: bool
     standstill_ms: int
-    def __init__(self, slot_id: _Optional[str] = ..., task_manager: _Optional[str] = ..., job: _Optional[_Union[JobInformation, _Mapping]] = ..., blob_dir: _Optional[str] = ..., work_dir: _Optional[str] = ..., secret: _Optional[bytes] = ..., bind_host: _Optional[str] = ..., epoch: _Optional[str] = ..., in_process: bool = ..., data_port: _Optional[int] = ..., certificates: _Optional[_Union[Certificates, _Mapping]] = ..., sends_logs: bool = ..., commits: bool = ..., standstill_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, slot_id: _Optional[str] = ..., task_manager: _Optional[str] = ..., job: _Optional[_Union[JobInformation, _Mapping]] = ..., blob_dir: _Optional[str] = ..., work_dir: _Optional[str] = ..., secret: _Optional[bytes] = ..., bind_host: _Optional[str] = ..., epoch: _Optional[str] = ..., in_process: bool = ..., data_ports: _Optional[_Iterable[int]] = ..., certificates: _Optional[_Union[Certificates, _Mapping]] = ..., sends_logs: bool = ..., commits: bool = ..., standstill_ms: _Optional[int] = ...) -> None: ...
 
 class Certificates(_message.Message):
     __slots__ = ("authority", "certificate", "key", "server_name")
@@ -859,7 +883,7 @@ class SubtaskFailed(_message.Message):
     def __init__(self, operator_id: _Optional[str] = ..., subtask_index: _Optional[int] = ..., attempt_number: _Optional[int] = ...) -> None: ...
 
 class FromSlot(_message.Message):
-    __slots__ = ("ready", "failed", "task_state", "operator_event", "metrics", "checkpoint_acknowledged", "checkpoint_declined", "coordinator_failed", "coordinators_ready", "coordinator_snapshot", "committed", "log_record", "data_ended", "from_host", "stood_still", "profiled", "failed_call")
+    __slots__ = ("ready", "failed", "task_state", "operator_event", "metrics", "checkpoint_acknowledged", "checkpoint_declined", "coordinator_failed", "coordinators_ready", "coordinator_snapshot", "committed", "log_record", "data_ended", "from_host", "stood_still", "profiled", "failed_call", "blocked")
     READY_FIELD_NUMBER: _ClassVar[int]
     FAILED_FIELD_NUMBER: _ClassVar[int]
     TASK_STATE_FIELD_NUMBER: _ClassVar[int]
@@ -877,6 +901,7 @@ class FromSlot(_message.Message):
     STOOD_STILL_FIELD_NUMBER: _ClassVar[int]
     PROFILED_FIELD_NUMBER: _ClassVar[int]
     FAILED_CALL_FIELD_NUMBER: _ClassVar[int]
+    BLOCKED_FIELD_NUMBER: _ClassVar[int]
     ready: SlotReady
     failed: SlotFailed
     task_state: TaskState
@@ -894,7 +919,8 @@ class FromSlot(_message.Message):
     stood_still: StoodStill
     profiled: Profiled
     failed_call: FailedCall
-    def __init__(self, ready: _Optional[_Union[SlotReady, _Mapping]] = ..., failed: _Optional[_Union[SlotFailed, _Mapping]] = ..., task_state: _Optional[_Union[TaskState, _Mapping]] = ..., operator_event: _Optional[_Union[OperatorEvent, _Mapping]] = ..., metrics: _Optional[_Union[SlotMetrics, _Mapping]] = ..., checkpoint_acknowledged: _Optional[_Union[CheckpointAcknowledged, _Mapping]] = ..., checkpoint_declined: _Optional[_Union[CheckpointDeclined, _Mapping]] = ..., coordinator_failed: _Optional[_Union[CoordinatorFailed, _Mapping]] = ..., coordinators_ready: _Optional[_Union[CoordinatorsReady, _Mapping]] = ..., coordinator_snapshot: _Optional[_Union[CoordinatorSnapshot, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., log_record: _Optional[bytes] = ..., data_ended: _Optional[_Union[DataEnded, _Mapping]] = ..., from_host: _Optional[_Union[FromHost, _Mapping]] = ..., stood_still: _Optional[_Union[StoodStill, _Mapping]] = ..., profiled: _Optional[_Union[Profiled, _Mapping]] = ..., failed_call: _Optional[_Union[FailedCall, _Mapping]] = ...) -> None: ...
+    blocked: Blocked
+    def __init__(self, ready: _Optional[_Union[SlotReady, _Mapping]] = ..., failed: _Optional[_Union[SlotFailed, _Mapping]] = ..., task_state: _Optional[_Union[TaskState, _Mapping]] = ..., operator_event: _Optional[_Union[OperatorEvent, _Mapping]] = ..., metrics: _Optional[_Union[SlotMetrics, _Mapping]] = ..., checkpoint_acknowledged: _Optional[_Union[CheckpointAcknowledged, _Mapping]] = ..., checkpoint_declined: _Optional[_Union[CheckpointDeclined, _Mapping]] = ..., coordinator_failed: _Optional[_Union[CoordinatorFailed, _Mapping]] = ..., coordinators_ready: _Optional[_Union[CoordinatorsReady, _Mapping]] = ..., coordinator_snapshot: _Optional[_Union[CoordinatorSnapshot, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., log_record: _Optional[bytes] = ..., data_ended: _Optional[_Union[DataEnded, _Mapping]] = ..., from_host: _Optional[_Union[FromHost, _Mapping]] = ..., stood_still: _Optional[_Union[StoodStill, _Mapping]] = ..., profiled: _Optional[_Union[Profiled, _Mapping]] = ..., failed_call: _Optional[_Union[FailedCall, _Mapping]] = ..., blocked: _Optional[_Union[Blocked, _Mapping]] = ...) -> None: ...
 
 class FailedCall(_message.Message):
     __slots__ = ("text", "put_aside", "operator_id", "subtask_index", "number")

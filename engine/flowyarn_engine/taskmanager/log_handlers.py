@@ -1,14 +1,18 @@
-"""How log files are written: one record cannot pass for two, and only their owner reads them."""
+"""Log files: unambiguous records, private permissions, and rotation by size."""
 
 from __future__ import annotations
 
+import fcntl
 import logging
-import logging.handlers
 import os
-from io import TextIOWrapper
+from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from flowyarn.system.text import printable
+
+#: The default size at which a log or output file is rotated.
+LOG_BYTES_MAX: Final = 100 * 1024 * 1024
 
 
 class LineFormatter(logging.Formatter):
@@ -22,17 +26,103 @@ class LineFormatter(logging.Formatter):
         return printable(super().format(record), lines=True).replace("\n", "\n    ")
 
 
-class RotatingFileHandler(logging.handlers.RotatingFileHandler):
-    """Python's, with files that only their owner can read: jobs log what they work on."""
+class RotatingFile:
+    """A file that several processes append to, and that any of them rotates. Not thread-safe.
 
-    def _open(self) -> TextIOWrapper:
-        make_private(self.baseFilename)
-        return super()._open()
+    Args:
+        path: The file. Its backups end in `.1`, `.2` and so on.
+        bytes_max: The size at which it is rotated, or 0 for never.
+        backups: The number of backups to retain, or 0 to turn rotation off.
+    """
+
+    def __init__(self, path: str | Path, bytes_max: int, backups: int) -> None:
+        self.path = os.path.abspath(path)
+        self.bytes_max = bytes_max
+        self.backups = backups
+        self.descriptor = self._open()
+
+    def write(self, data: bytes) -> None:
+        """Append data in one system call, so that writes of different processes do not mix."""
+        self.rotate_if_full()
+        os.write(self.descriptor, data)
+
+    def rotate_if_full(self) -> bool:
+        """Rotate a full file, and follow a moved one. Return whether `descriptor` has changed."""
+        status = os.fstat(self.descriptor)
+        if self.backups and 0 < self.bytes_max <= status.st_size:
+            # A POSIX lock belongs to the process, so it also excludes forked children.
+            fcntl.lockf(self.descriptor, fcntl.LOCK_EX)
+            try:
+                if self._is_current(status):
+                    self._rotate()
+            finally:
+                fcntl.lockf(self.descriptor, fcntl.LOCK_UN)
+        if self._is_current(status):
+            return False
+        previous, self.descriptor = self.descriptor, self._open()
+        os.close(previous)
+        return True
+
+    def close(self) -> None:
+        """Close the file. Idempotent."""
+        descriptor, self.descriptor = self.descriptor, -1
+        if descriptor >= 0:
+            os.close(descriptor)
+
+    def _is_current(self, status: os.stat_result) -> bool:
+        try:
+            return os.path.samestat(status, os.stat(self.path))
+        except FileNotFoundError:
+            return False
+
+    def _rotate(self) -> None:
+        for number in range(self.backups - 1, 0, -1):
+            with suppress(FileNotFoundError):
+                os.replace(f"{self.path}.{number}", f"{self.path}.{number + 1}")
+        os.replace(self.path, f"{self.path}.1")
+
+    def _open(self) -> int:
+        return os.open(self.path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, _mode())
+
+
+class RotatingFileHandler(logging.Handler):
+    """Logs to a `RotatingFile`. The argument names are those of Python's handler."""
+
+    def __init__(
+        self,
+        filename: str | Path,
+        mode: str = "a",
+        maxBytes: int = 0,
+        backupCount: int = 0,
+        encoding: str = "utf-8",
+    ) -> None:
+        if mode != "a":
+            raise ValueError(f"mode must be 'a', because processes share the file; got {mode!r}")
+        super().__init__()
+        self.file = RotatingFile(filename, maxBytes, backupCount)
+        self._encoding = encoding
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Append one record."""
+        try:
+            if self.file.descriptor < 0:  # `logging.config` closes handlers that are still in use
+                self.file = RotatingFile(self.file.path, self.file.bytes_max, self.file.backups)
+            self.file.write(f"{self.format(record)}\n".encode(self._encoding, "replace"))
+        except Exception:
+            # As in Python's own handlers, an error while logging is no error of the program.
+            self.handleError(record)
+
+    def close(self) -> None:
+        """Close the file."""
+        self.file.close()
+        super().close()
 
 
 def make_private(path: str | Path) -> None:
-    """Make a log file that only this user can read; one that exists stays as it is.
+    """Create a log file that only this user can read. An existing file keeps its permissions."""
+    Path(path).touch(mode=_mode())
 
-    In a container of YARN's its group can, too: YARN collects logs as a user of its own.
-    """
-    Path(path).touch(mode=0o640 if "CONTAINER_ID" in os.environ else 0o600)
+
+def _mode() -> int:
+    # YARN collects the logs of a container as another user of the same group.
+    return 0o640 if "CONTAINER_ID" in os.environ else 0o600

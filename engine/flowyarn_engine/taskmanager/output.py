@@ -11,10 +11,13 @@ import selectors
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from flowyarn.system.text import printable
+from flowyarn_engine.taskmanager.log_handlers import RotatingFile
 
 #: Takes text in whole lines; only the last line may be cut short, by the end of the process.
 Sink = Callable[[str], None]
@@ -26,13 +29,37 @@ _PIPE_BYTES: Final = 128 * 1024
 _LINE_BYTES_MAX: Final = 1 << 20
 
 
+#: The files behind this process's standard streams, each with the descriptors that write to it.
+_rotated: Final[list[tuple[RotatingFile, list[int]]]] = []
+_rotation: Final = threading.Lock()
+
+
+def rotate_standard_streams(paths: Iterable[Path], bytes_max: int, backups: int) -> None:
+    """Rotate those of these files to which standard output or standard error is redirected."""
+    for path in paths:
+        with suppress(OSError):
+            status = path.stat()
+            if descriptors := [fd for fd in (1, 2) if os.path.samestat(os.fstat(fd), status)]:
+                _rotated.append((RotatingFile(path, bytes_max, backups), descriptors))
+
+
+def _rotate() -> None:
+    with _rotation:
+        for file, descriptors in _rotated:
+            if file.rotate_if_full():
+                for descriptor in descriptors:
+                    os.dup2(file.descriptor, descriptor)
+
+
 def to_stdout(text: str) -> None:
     """The program's standard output, whatever it is at the time (a test's, a notebook's, none)."""
+    _rotate()
     print(text, end="", flush=True)
 
 
 def to_stderr(text: str) -> None:
     """The program's standard error."""
+    _rotate()
     if sys.stderr is not None:
         print(text, end="", file=sys.stderr, flush=True)
 

@@ -12,11 +12,9 @@ from __future__ import annotations
 
 import os
 import sys
-import sysconfig
 import threading
 import time
 from collections.abc import Callable
-from functools import cache
 from types import CodeType, FrameType
 from typing import Final
 
@@ -24,7 +22,7 @@ from flowyarn_engine.operators.chain import Chain
 from flowyarn_engine.operators.current_task import task_of
 from flowyarn_engine.operators.sources.legacy import Handoff
 from flowyarn_engine.rpc import control_pb2 as pb
-from flowyarn_engine.taskmanager.failures import OURS
+from flowyarn_engine.taskmanager.code_owner import display_name, owner_of
 from flowyarn_engine.taskmanager.task import Task
 from flowyarn_engine.taskmanager.task_loop import TaskLoop
 
@@ -50,9 +48,6 @@ _PASSES_ON: Final = Chain.process_batch.__code__.co_filename
 _THREAD: Final = threading.Thread.run.__code__
 
 _FOR_ROOM: Final = Handoff._wait_for_task.__code__
-
-_INSTALLED: Final = (f"{os.sep}site-packages{os.sep}", f"{os.sep}dist-packages{os.sep}")
-_STANDARD: Final = sysconfig.get_path("stdlib") + os.sep
 
 #: A counted stack: vertex and subtask, or else the name of a thread; and the calls, as indices into
 #: the list of lines.
@@ -157,7 +152,7 @@ class Profile:
         for file, function, line in self._lines:
             answer.lines.add(
                 function=function.rpartition("<locals>.")[2],
-                file=_shown(file),
+                file=display_name(file),
                 line=line,
                 owner=owner_of(file),
             )
@@ -171,15 +166,6 @@ class Profile:
                 cpu_ms=cpu_s * 1000,
             )
         return answer
-
-
-@cache
-def owner_of(file: str) -> pb.CodeOwner:
-    """Whose the functions of a file are: the user's, a library's or Python's, or flowyarn's."""
-    if file.startswith(OURS):
-        return pb.FLOWYARN
-    installed = file.startswith((_STANDARD, "<frozen")) or any(one in file for one in _INSTALLED)
-    return pb.LIBRARY if installed else pb.USER
 
 
 def _ident(thread: threading.Thread) -> int:
@@ -215,14 +201,3 @@ def _waits_for_room(innermost: FrameType) -> bool:
 
 def _is_outside(code: CodeType) -> bool:
     return code is _THREAD or code.co_filename in _OUTSIDE
-
-
-def _shown(file: str) -> str:
-    """A file's name: the user's alone, others with their package."""
-    for folder in OURS:
-        if file.startswith(folder):
-            return os.path.relpath(file, os.path.dirname(folder[:-1]))
-    for folder in (*_INSTALLED, _STANDARD):
-        if folder in file:
-            return file.rpartition(folder)[2]
-    return os.path.basename(file)

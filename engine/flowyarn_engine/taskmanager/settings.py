@@ -23,7 +23,7 @@ class TaskManagerSettings(Struct, frozen=True):
         registration_timeout_s: taskmanager.registration.timeout.
         registration_backoff_s, registration_backoff_max_s: between two tries to register.
         memory_bytes: what this process and all slots may occupy together; None: what there is.
-        data_port: where slot 0 listens for data, slot 1 at the next port and so on; 0: any.
+        data_ports: taskmanager.data.port.
         tmp_dir: where blobs and slots' folders are; None: the system's temporary folder.
     """
 
@@ -32,7 +32,7 @@ class TaskManagerSettings(Struct, frozen=True):
     registration_backoff_s: float = 0.1
     registration_backoff_max_s: float = 2.0
     memory_bytes: int | None = None
-    data_port: int = 0
+    data_ports: tuple[int, ...] = (0,)
     tmp_dir: str | None = None
 
     @staticmethod
@@ -44,9 +44,14 @@ class TaskManagerSettings(Struct, frozen=True):
                 options.TASKMANAGER_REGISTRATION_TIMEOUT
             ).to_seconds(),
             memory_bytes=configuration.get(options.TASKMANAGER_MEMORY),
-            data_port=configuration.get(options.TASKMANAGER_DATA_PORT),
+            data_ports=tuple(configuration.get(options.TASKMANAGER_DATA_PORT)),
             tmp_dir=local_folder(configuration.to_dict()),
         )
+
+    def ports_of_slot(self, index: int) -> tuple[int, ...]:
+        """Return the ports of which a slot takes the first free one."""
+        first, *others = self.data_ports
+        return self.data_ports if others or not first else (first + index,)
 
     def make_tmp_dir(self, *, is_alone: bool = False) -> None:
         """Make the configured folder for temporary files, if it is not there yet.

@@ -29,6 +29,7 @@ from flowyarn_engine.taskmanager.failures import failure_of
 from flowyarn_engine.taskmanager.mailbox import Bell, SlotMailbox
 from flowyarn_engine.taskmanager.task_factory import TaskFactory
 from flowyarn_engine.taskmanager.task_loop import TaskLoop
+from flowyarn_engine.taskmanager.watchdog import Watchdog
 
 logger = logging.getLogger(__name__)
 
@@ -139,9 +140,12 @@ class Slot:
         """Run tasks until told to shut down; then close what still runs (main thread)."""
         threshold = gc.get_threshold()
         gc.set_threshold(GC_THRESHOLD, *threshold[1:])
+        watchdog = Watchdog(self._loops, self._send, self._factory.work_dir)
+        watchdog.start()
         try:
             self._main.run()
         finally:
+            watchdog.stop()
             self.stop()
             self._join()
             gc.set_threshold(*threshold)

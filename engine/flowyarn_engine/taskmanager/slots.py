@@ -15,8 +15,10 @@ from typing import Final
 
 from msgspec import Struct, field
 
+from flowyarn.records.batch import NO_TIMESTAMP
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey, failure
+from flowyarn_engine.taskmanager.watchdog import mark_blocked
 
 #: How often a cancelled task that still runs is told again (ms), since user code may swallow
 #: TaskCancelled.
@@ -323,8 +325,10 @@ class TaskSlotTable:
             self._offer(slot, message.ready)
         elif content == "task_state":
             self._task_state(slot, message.task_state)
-        elif content == "metrics":
+        elif content in ("metrics", "blocked"):
             slot.metrics.update((task.attempt_id, task) for task in message.metrics.tasks)
+            if content == "blocked":
+                self._blocked(slot, message.blocked)
             # Statistics are reported more often than heartbeats, for people who watch a job.
             if at_ms >= self._statistics_due_ms:
                 self._statistics_due_ms = at_ms + STATISTICS_INTERVAL_MS
@@ -333,6 +337,17 @@ class TaskSlotTable:
             if content == "stood_still":
                 message.stood_still.allocation_id = slot.allocation_id
             self._tell(pb.ToJobManager(for_job=pb.ForJob(job_id=slot.job_id, message=message)))
+
+    def _blocked(self, slot: TaskSlot, blocked: pb.Blocked) -> None:
+        for attempt_id in blocked.attempt_ids or slot.attempts:
+            if attempt_id in slot.attempts:
+                # A task that is blocked in `open` has not reported metrics yet.
+                metrics = pb.TaskMetrics(
+                    attempt_id=attempt_id, io={"input_watermark": NO_TIMESTAMP}
+                )
+                metrics.CopyFrom(slot.metrics.get(attempt_id, metrics))
+                mark_blocked(metrics, blocked.call)
+                slot.metrics[attempt_id] = metrics
 
     def _offer(self, slot: TaskSlot, ready: pb.SlotReady) -> None:
         slot.state = TaskSlotState.ACTIVE

@@ -24,7 +24,7 @@ from flowyarn_engine.rpc.certificates import Certificates
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, failure
 from flowyarn_engine.rpc.link import JobManagerLink
 from flowyarn_engine.rpc.timers import Timers
-from flowyarn_engine.taskmanager import slots
+from flowyarn_engine.taskmanager import slots, watchdog
 from flowyarn_engine.taskmanager.blob_cache import BlobCache
 from flowyarn_engine.taskmanager.log_files import answer_log_request
 from flowyarn_engine.taskmanager.process_memory import SlotsMemory, resident_bytes
@@ -77,6 +77,8 @@ class TaskExecutor:
         self._core = slots.TaskSlotTable(info, grace_ms, killable=not launcher.in_process)
         self._link: JobManagerLink | None = None
         self._handles: dict[str, SlotHandle] = {}
+        #: Allocation ID -> the directory of a slot that has its own process.
+        self._work_dirs: dict[str, str] = {}
         #: Slot id -> commands that wait until the slot's process exists.
         self._waiting: dict[str, list[slots.Command]] = {}
         self._timers = Timers(lambda key: self._post(slots.TimerFired(key, _now_ms())))
@@ -104,6 +106,7 @@ class TaskExecutor:
         say_if_missing(logger)
         if self._settings.memory_bytes is not None:
             self._spawn(self._watch_memory(self._settings.memory_bytes))
+        self._spawn(self._watch_gil())
         while self._closed is None:
             self._link = await self._connected()
             self._post(slots.Connected(self._link.epoch))
@@ -235,7 +238,7 @@ class TaskExecutor:
             secret=self._secret,
             bind_host=self._bind_host,
             epoch=self._link.epoch,
-            data_port=self._settings.data_port and self._settings.data_port + command.index,
+            data_ports=self._settings.ports_of_slot(command.index),
             certificates=vars(self._certificates) if self._certificates else None,
             standstill_ms=self._standstill_ms,
         )
@@ -245,6 +248,8 @@ class TaskExecutor:
             if not self._launcher.in_process:
                 name = f"slot-{command.index}-{allocation_id[:8]}"
                 await self._give_files(start, name, cleanup)
+                self._work_dirs[allocation_id] = start.work_dir
+                cleanup.callback(self._work_dirs.pop, allocation_id)
             said = partial(self._said, allocation_id)
             handle = await self._launcher.launch(start, said, ended)
         except (FlowyarnError, OSError) as error:
@@ -299,6 +304,14 @@ class TaskExecutor:
             for name, reason in self._memory.over_their_share():
                 self._said(name, pb.FromSlot(failed=pb.SlotFailed(reason=reason)))
                 self._handles[name].kill()
+
+    async def _watch_gil(self) -> None:
+        """Report the slots in which a call holds the GIL, because they cannot do so themselves."""
+        while True:
+            await asyncio.sleep(watchdog.CHECK_S)
+            for allocation_id, work_dir in list(self._work_dirs.items()):
+                if call := watchdog.call_holding_gil(work_dir):
+                    self._said(allocation_id, pb.FromSlot(blocked=pb.Blocked(call=call)))
 
     def _add_memory(self, name: str, tasks: Iterable[pb.TaskMetrics]) -> None:
         """Add to the metrics of a slot's tasks how much of its share it occupies, if it has one."""

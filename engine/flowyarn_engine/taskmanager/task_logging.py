@@ -10,11 +10,9 @@ travel: what these would get is sent up to them.
 from __future__ import annotations
 
 import logging
-import logging.handlers
 import os
 import signal
 from collections.abc import Callable, Mapping
-from io import TextIOWrapper
 from typing import TYPE_CHECKING, Final
 
 from flowyarn.errors import SerializationError
@@ -23,7 +21,7 @@ from flowyarn.system.text import printable, shortened
 from flowyarn_engine.operators.current_task import current
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.cancellation import SIGNAL
-from flowyarn_engine.taskmanager.log_handlers import LineFormatter, make_private
+from flowyarn_engine.taskmanager.log_handlers import LineFormatter, RotatingFileHandler
 
 if TYPE_CHECKING:
     from flowyarn.system.process_settings import LoggerSettings
@@ -34,6 +32,8 @@ Send = Callable[[pb.FromSlot], None]
 #: is written there.
 FILE_VARIABLE: Final = "FLOW_TASK_LOG_FILE"
 LEVEL_VARIABLE: Final = "FLOW_TASK_LOG_LEVEL"
+#: The size at which that file is rotated and the number of backups, separated by a space.
+ROTATION_VARIABLE: Final = "FLOW_TASK_LOG_ROTATION"
 
 #: Log lines begin with the job's name, cut to this length.
 _NAME_MAX: Final = 50
@@ -144,29 +144,18 @@ def take_sent(data: bytes) -> None:
         logging.Handler().handleError(record)
 
 
-class TaskLogHandler(logging.handlers.WatchedFileHandler):
-    """Appends records to a file that others append to, and that may be moved away meanwhile."""
+class TaskLogHandler(RotatingFileHandler):
+    """Appends records to the parent's log file, and rotates it as the parent does."""
 
     def __init__(self, path: str, job_name: str, job_id: str) -> None:
-        super().__init__(path, mode="a", encoding="utf-8")
+        bytes_max, backups = map(int, os.environ.get(ROTATION_VARIABLE, "0 0").split())
+        super().__init__(path, maxBytes=bytes_max, backupCount=backups)
         self._job = job_tag(job_name, job_id)
         self.setFormatter(LineFormatter(_FORMAT))
 
-    def _open(self) -> TextIOWrapper:
-        make_private(self.baseFilename)
-        return super()._open()
-
     def emit(self, record: logging.LogRecord) -> None:
         """Write one record, tagged with the job and, where one is running, the subtask."""
-        try:
-            task = current.task
-            name = f" {task.name_with_subtasks}" if task is not None else ""
-            record.task = f"[{current.job or self._job}{name}]"
-            text = self.format(record) + self.terminator
-            self.reopenIfNeeded()
-            if self.stream is None:
-                self.stream = self._open()
-            os.write(self.stream.fileno(), text.encode("utf-8", "replace"))
-        except Exception:
-            # As in Python's own handlers, an error while logging is no error of the program.
-            self.handleError(record)
+        task = current.task
+        name = f" {task.name_with_subtasks}" if task is not None else ""
+        record.task = f"[{current.job or self._job}{name}]"
+        super().emit(record)

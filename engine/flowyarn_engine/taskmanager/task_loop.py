@@ -106,7 +106,9 @@ class TaskLoop:
         self._mailbox = mailbox
         self._interrupt = interrupt or self._interrupt_thread
         self._new_guard = CancellationGuard if interrupt is not None else ThreadGuard
-        self._thread_id = 0
+        self.thread_id = 0
+        #: The number of turns so far, by which the watchdog detects a blocked call.
+        self.turns = 0
         #: Whether a cancelled task is completing results, so that its thread must not be abandoned.
         self.completes = False
         self._clock = clock
@@ -153,6 +155,10 @@ class TaskLoop:
             self._interrupt()
         self._mailbox.post(partial(self._handle, kind, message))
 
+    def attempt_ids(self) -> list[str]:
+        """Return the IDs of the loop's tasks."""
+        return list(self._entries)
+
     def check_cancelled(self) -> None:
         """Raise TaskCancelled where user code of a cancelled task runs (main thread)."""
         for guard in list(self._guards.values()):
@@ -162,13 +168,13 @@ class TaskLoop:
         """Raise TaskCancelled where user code of a cancelled task runs (not the main thread)."""
         for guard in list(self._guards.values()):
             assert isinstance(guard, ThreadGuard), "the main thread is interrupted by a signal"
-            guard.interrupt(self._thread_id)
+            guard.interrupt(self.thread_id)
 
     # -------------------------------------------------------------------------------- the loop
 
     def run(self) -> None:
         """Run tasks until told to shut down; then close what still runs."""
-        self._thread_id = threading.get_ident()
+        self.thread_id = threading.get_ident()
         try:
             while not self._stopping:
                 self._turn()
@@ -181,6 +187,7 @@ class TaskLoop:
                 self._cancel(entry)
 
     def _turn(self) -> None:
+        self.turns += 1
         self._mailbox.drain()
         progress = False
         for entry in self._running[:]:

@@ -26,6 +26,7 @@ class Found(Struct, frozen=True):
     Attributes:
         kept: where its state is, of one that is over: the savepoint it was stopped with, or the
             last checkpoint; None: nothing is left of it.
+        is_lost: Whether the job ended because its YARN application did.
     """
 
     name: str
@@ -34,6 +35,7 @@ class Found(Struct, frozen=True):
     status: JobStatus
     start_ms: int
     kept: str | None = None
+    is_lost: bool = False
 
 
 class Action(enum.Enum):
@@ -131,5 +133,6 @@ def _change(wanted: Wanted, running: Found | None, last: Found | None) -> Change
         return Change(spec.name, Action.START, "finished, and changed since then")
     kept = None if spec.upgrade_mode == STATELESS else last.kept
     was = "stopped" if last.status is JobStatus.FINISHED else last.status.value.lower()
+    was = "lost with its application" if last.is_lost else was
     place = "it goes on" if kept else "it begins anew"
     return Change(spec.name, Action.START, f"was {was}; {place}", begins_from=kept)

@@ -12,6 +12,8 @@ from flowyarn.errors import ConfigurationError
 
 #: The name of the file that describes a folder of jobs.
 MANIFEST: Final = "jobs.yaml"
+#: The largest number of parts in an option's key.
+_NESTING_MAX: Final = 16
 
 SAVEPOINT, STATELESS = "savepoint", "stateless"
 RUNNING, SUSPENDED = "running", "suspended"
@@ -86,7 +88,7 @@ def read_manifest(path: Path) -> Manifest:
             f"{file} cannot be read: {error.strerror}",
             hint=f"`flow apply` wants a folder with a {MANIFEST}, which names its jobs",
         ) from error
-    except (yaml.MarkedYAMLError, UnicodeDecodeError) as error:
+    except (yaml.YAMLError, UnicodeDecodeError, RecursionError) as error:
         mark = getattr(error, "problem_mark", None)
         where = f"{file}, line {mark.line + 1}" if mark else str(file)
         raise ConfigurationError(f"{where}: this is not YAML", detail=str(error)) from error
@@ -152,12 +154,17 @@ class _Reader:
 
     def texts(self, node: Any) -> tuple[str, ...]:
         """A list of values; one alone will do."""
-        return (self.text(node),) if _is_text(node) else tuple(map(self.text, node.value))
+        import yaml
+
+        is_list = isinstance(node, yaml.SequenceNode)
+        return tuple(map(self.text, node.value if is_list else [node]))
 
     def options(self, node: Any, prefix: str = "") -> dict[str, str]:
         """Options of a configuration, flat or nested; checked as in flow-conf.yaml."""
         from flowyarn.config.check import check
 
+        if prefix.count(".") > _NESTING_MAX:
+            self.refuse(node, "the options are nested too deeply", "remove the recursive anchor")
         values: dict[str, str] = {}
         for name, _, value in self.entries(node):
             if _is_text(value):
@@ -174,7 +181,7 @@ class _Reader:
     def number(self, node: Any) -> int:
         """A whole number above zero."""
         text = self.text(node)
-        if not text.isdecimal() or not int(text):
+        if not (text.isascii() and text.isdecimal()) or len(text) > 9 or not int(text):
             self.refuse(node, f"{text!r} is no whole number above 0")
         return int(text)
 

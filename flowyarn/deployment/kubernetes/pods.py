@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
+from flowyarn.config.containers import container_variables
 from flowyarn.config.memory import MIB, kubernetes_job_manager_bytes, task_manager_bytes
 from flowyarn.errors import ConfigurationError
 from flowyarn.kubernetes.layout import (
@@ -236,7 +237,15 @@ def _environ(role: _Role, configuration: Configuration) -> list[Object]:
             f"{option.key}: {error.args[0]} is missing",
             hint="write env:VARIABLE,secret:NAME,key:KEY",
         ) from None
+    if configuration.get(options.EXTERNAL_RESOURCES):
+        raise ConfigurationError(
+            f"{options.EXTERNAL_RESOURCES.key} is not supported on Kubernetes",
+            hint="request the resource in the pod template",
+        )
+    prefix = options.MASTER_ENV if role.name == "jobmanager" else options.TASKMANAGER_ENV
+    variables = container_variables(configuration, prefix)
     return [
+        *({"name": name, "value": value} for name, value in variables.items()),
         *given,
         field("FLOW_POD_NAME", "metadata.name"),
         field("FLOW_POD_IP", "status.podIP"),

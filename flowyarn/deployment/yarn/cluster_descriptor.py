@@ -19,13 +19,14 @@ from flowyarn.config import options
 from flowyarn.config.file import LOGGING_FILE, find_config_dir
 from flowyarn.deployment.cluster_configuration import cluster_configuration
 from flowyarn.deployment.interrupts import postponed_interrupts
+from flowyarn.deployment.yarn.application_options import Acl, ApplicationOptions
 from flowyarn.deployment.yarn.application_tokens import metastore_tokens
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.deployment.yarn.preparation import Preparation
 from flowyarn.deployment.yarn.shipped_files import ShippedFiles, shipped_files
 from flowyarn.deployment.yarn.skein_client import CLASSES_FILE, ApplicationRequest
 from flowyarn.deployment.yarn.start_up import StartUp
-from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
+from flowyarn.deployment.yarn.yarn_cluster import APPLICATION_TAG, YarnCluster, skein_folder
 from flowyarn.errors import FlowyarnError
 from flowyarn.hadoop.application_folder import (
     APPLICATION_FILE,
@@ -42,6 +43,7 @@ from flowyarn.hadoop.hdfs import PATIENCE_VARIABLE
 from flowyarn.hadoop.kerberos import principal
 from flowyarn.hadoop.tokens import RENEWED_VARIABLE, Credentials, write_private
 from flowyarn.system.standard_streams import say
+from flowyarn_engine.entrypoint import yarn_supervisor
 
 if TYPE_CHECKING:
     from flowyarn.deployment.yarn.environment import ShippedEnvironment
@@ -55,6 +57,7 @@ _NAMES = {
     APPLICATION: "flowyarn application cluster",
 }
 _JOB_MANAGER = "flowyarn_engine.entrypoint.yarn_job_manager"
+_SUPERVISOR = yarn_supervisor.__name__
 _TASK_MANAGER = "flowyarn_engine.entrypoint.yarn_task_manager"
 
 #: The option of YARN with which the ResourceManager renews expired tokens of applications.
@@ -103,6 +106,7 @@ class YarnClusterDescriptor:
     ) -> None:
         self._configuration = Configuration(configuration)
         wanted = ClusterSpecification.from_configuration(self._configuration)
+        self._options = ApplicationOptions.of(self._configuration)
         self._prepared = preparation or Preparation(configuration)
         self._line = self._prepared.line
         try:
@@ -126,6 +130,12 @@ class YarnClusterDescriptor:
             environment = self._prepared.environment.result()
             request = self._request(payload, environment, shipped, Path(folder))
             self._warn_of_its_end()
+            if self._options.unused_keys or self._is_zookeeper_configured:
+                self._line.clear()
+                say(
+                    "warning: high availability on YARN needs no ZooKeeper; "
+                    "high-availability.zookeeper.* is not used"
+                )
             self._line.say("submitting the application")
             # Ctrl-C may interrupt up to here: nothing has to be undone yet.
             self._prepared.driver.started()
@@ -159,6 +169,10 @@ class YarnClusterDescriptor:
         self.close()
 
     # ------------------------------------------------------------------------------ the parts
+
+    @property
+    def _is_zookeeper_configured(self) -> bool:
+        return self._configuration.get(options.HA_TYPE) == "zookeeper"
 
     def _warn_of_its_end(self) -> None:
         """Say where YARN would start no containers any more once the tokens of today have ended."""
@@ -224,6 +238,8 @@ class YarnClusterDescriptor:
             "name": name,
             "attached": payload.attached,
             "base-url": self._prepared.base,
+            "staging-url": skein_folder(hadoop),
+            "archives": [*environment.files.values(), self._prepared.skein_classes.result()],
             "minimum-task-managers": self.specification.minimum_task_managers,
             "task-manager": {
                 "memory-mib": self.specification.task_manager_mib,
@@ -240,9 +256,9 @@ class YarnClusterDescriptor:
         described = _written(folder / APPLICATION_FILE, json.dumps(application, indent=2))
         master = {**both, APPLICATION_FILE: described, **payload.files}
         master[CLASSES_FILE] = self._prepared.skein_classes.result()
-        if self._prepared.hadoop.write_site_of_master(folder / "yarn-site.jar"):
-            # Jars in the container's folder come before the node's configuration on the class path.
-            master["yarn-site.jar"] = str(folder / "yarn-site.jar")
+        self._prepared.hadoop.write_site_of_master(folder / "yarn-site.jar")
+        # Jars in the container's folder come before the node's configuration on the class path.
+        master["yarn-site.jar"] = str(folder / "yarn-site.jar")
         patience = get(options.YARN_HDFS_PATIENCE)
         environ = {
             **environment.environ,
@@ -262,6 +278,7 @@ class YarnClusterDescriptor:
             environ["HADOOP_USER_NAME"] = self._prepared.hadoop.user
         shipped.check_names(master)
         tags = get(options.YARN_TAGS) or ""
+        check, python = environment.glibc.shell_check(), environment.command
         return ApplicationRequest(
             name=name,
             queue=get(options.YARN_QUEUE),
@@ -272,17 +289,33 @@ class YarnClusterDescriptor:
             archives=frozenset({*environment.files, HADOOP_FOLDER})
             | shipped.archives
             | payload.archives,
-            master_script=f"exec {environment.command} -m {_JOB_MANAGER} --configDir .",
-            task_manager_script=f"exec {environment.command} -m {_TASK_MANAGER} --configDir .",
+            master_script=check + self._master_script(python),
+            task_manager_script=f"{check}exec {python} -m {_TASK_MANAGER} --configDir .",
+            master_environ=self._options.master_variables,
+            task_manager_environ=self._options.task_manager_variables,
             environ=environ,
             tags=frozenset(
-                {"flowyarn", *(part.strip() for part in tags.split(",") if part.strip())}
+                {APPLICATION_TAG, *(part.strip() for part in tags.split(",") if part.strip())}
             ),
             node_label=get(options.YARN_NODE_LABEL) or "",
-            max_attempts=get(options.YARN_ATTEMPTS),
-            only_for_owner=self._prepared.hadoop.kerberos,
+            task_manager_node_label=get(options.YARN_TASKMANAGER_NODE_LABEL) or "",
+            gpus=self._options.gpus,
+            max_attempts=self._options.attempts,
+            validity_interval_ms=self._options.validity_interval_ms,
+            # With Kerberos, only the owner has access by default.
+            view_acl=self._options.view_acl or (Acl() if hadoop.kerberos else None),
+            modify_acl=self._options.modify_acl,
             file_systems=tuple(file_systems),
             special=self._special(),
+        )
+
+    def _master_script(self, python: str) -> str:
+        flag = f"{yarn_supervisor.NO_RESTART_FLAG} " if self._options.attempts == 1 else ""
+        # If a signal kills the supervisor, only the attempt must end, so the JVM is killed too.
+        return (
+            f"{yarn_supervisor.JVM_VARIABLE}=$PPID {python} -m {_SUPERVISOR} "
+            f"{flag}-m {_JOB_MANAGER} --configDir .\n"
+            'code=$?\nif [ "$code" -ge 128 ]; then kill -9 "$PPID"; fi\nexit "$code"'
         )
 
     def _special(self) -> dict[str, Any]:
@@ -293,8 +326,8 @@ class YarnClusterDescriptor:
             entries["application-type"] = application_type
         if (priority := get(options.YARN_PRIORITY)) >= 0:
             entries["priority"] = priority
-        if interval := get(options.YARN_ATTEMPTS_INTERVAL):
-            entries["attempt-failures-validity-interval"] = interval.to_millis()
+        if self._configuration.contains(options.YARN_ATTEMPTS_INTERVAL):
+            entries["attempt-failures-validity-interval"] = self._options.validity_interval_ms
         return entries
 
     def _cluster_conf(self) -> str:
@@ -303,10 +336,16 @@ class YarnClusterDescriptor:
             "jobmanager.memory.process.size": f"{specification.job_manager_mib}m",
             "taskmanager.memory.process.size": f"{specification.task_manager_mib}m",
             "taskmanager.numberOfTaskSlots": str(specification.slots),
+            options.YARN_ATTEMPTS.key: str(self._options.attempts),
         }
         if self._configuration.get(options.KERBEROS_KEYTAB):
             own[options.KERBEROS_PRINCIPAL.key] = principal()
-        return cluster_configuration(self._configuration, own)
+        # Processes of the cluster must not look for their leader in ZooKeeper.
+        unused = {options.HA_TYPE.key, *self._options.unused_keys}
+        values = {
+            key: text for key, text in self._configuration.to_dict().items() if key not in unused
+        }
+        return cluster_configuration(Configuration(values), own)
 
 
 def _written(path: Path, text: str) -> str:

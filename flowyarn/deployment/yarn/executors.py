@@ -18,14 +18,17 @@ from flowyarn.deployment.yarn.yarn_job_client import YarnJobClient
 from flowyarn.errors import ConfigurationError, ProgramError
 from flowyarn.hadoop.application_folder import JOB_FILE
 from flowyarn.hadoop.hdfs import filesystem
+from flowyarn.hadoop.job_records import JobRecords, choose_state, lost_jobs
+from flowyarn.system.standard_streams import say
 from flowyarn.system.uncaught import show_errors_of_ours
 from flowyarn_engine.graph import build_stream_graph
-from flowyarn_engine.graph.job_file import write_job
+from flowyarn_engine.graph.job_file import is_recorded, write_job
 
 if TYPE_CHECKING:
     from flowyarn.client.file_store import FileStore
     from flowyarn.common.job_client import JobClient
     from flowyarn.datastream.executor import Pipeline
+    from flowyarn.deployment.yarn.resource_manager import ResourceManager
     from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
     from flowyarn_engine.graph import BuiltJob
 
@@ -41,7 +44,9 @@ class YarnSessionExecutor:
         cluster = _session(pipeline.configuration)
         rest = cluster.rest()
         built = build_job(pipeline, embedded=False, store=_archives(cluster))
-        built.graph.cancel_on_client_exit = ends_with_client(pipeline, attached=attached)
+        if options.LOST_JOB.key in pipeline.configuration:  # else the session's value applies
+            _resume_lost_job(built, cluster.base, cluster.resource_manager)
+        built.graph.cancel_on_client_exit = ends_with_client(built.graph, attached=attached)
         rest.submit(built.graph.SerializeToString(), built.blobs)
         client = YarnJobClient(cluster, rest, built.graph.job_id)
         if built.graph.cancel_on_client_exit:
@@ -105,7 +110,8 @@ class YarnPerJobExecutor:
             store = ArchiveStore(filesystem(base), base, preparation.line.say)
             built = build_job(pipeline, embedded=False, store=store)
             _check_size(built, pipeline)
-            built.graph.cancel_on_client_exit = ends_with_client(pipeline, attached=attached)
+            _resume_lost_job(built, base, preparation.resource_manager)
+            built.graph.cancel_on_client_exit = ends_with_client(built.graph, attached=attached)
             with tempfile.TemporaryDirectory(prefix="flowyarn-job-") as folder:
                 path = Path(folder, JOB_FILE)
                 write_job(path, built.graph, built.blobs)
@@ -132,6 +138,20 @@ class YarnPerJobExecutor:
     def plan(self, pipeline: Pipeline) -> str:
         """See JobExecutor."""
         return build_stream_graph(pipeline).plan_json()
+
+
+def _resume_lost_job(built: BuiltJob, base: str, yarn: ResourceManager) -> None:
+    """Apply `execution.state-recovery.lost-job`, as the JobManager will, before it is deployed."""
+    graph = built.graph
+    if graph.savepoint_path or not is_recorded(graph):
+        return
+    policy = Configuration(dict(graph.configuration)).get(options.LOST_JOB)
+    lost = lost_jobs(JobRecords(base).read(name=graph.name), yarn.has_ended, policy)
+    if state := choose_state(lost, policy):
+        say(f"Resuming job {lost[0].record.job_id} from {state}")
+        graph.savepoint_path = state
+    elif policy == "resume":
+        say(f"warning: there is no lost job named {graph.name!r}, so this job starts from scratch")
 
 
 def _check_size(built: BuiltJob, pipeline: Pipeline) -> None:

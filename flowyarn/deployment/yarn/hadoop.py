@@ -63,6 +63,11 @@ class HadoopConfiguration:
             AuthenticationError: the cluster has Kerberos, and there is no ticket.
         """
         environ = os.environ if environ is None else environ
+        if environ.get("HADOOP_PROXY_USER"):
+            raise ConfigurationError(
+                "Hadoop proxy users (HADOOP_PROXY_USER) are not supported",
+                hint="unset the variable, and submit as the user who will own the application",
+            )
         folder = _folder(environ)
         values: dict[str, str] = {}
         for name in _FILES:
@@ -148,26 +153,27 @@ class HadoopConfiguration:
         """Whether users prove who they are by Kerberos."""
         return self.get("hadoop.security.authentication").lower() == "kerberos"
 
-    def write_site_of_master(self, path: Path) -> bool:
-        """Write a jar with the yarn-site.xml of skein's ApplicationMaster; False: it needs none.
-
-        skein asks for containers with its next heartbeat, and between two of them it waits for half
-        of the time after which YARN gives it up, up to five seconds. It shall think that is short.
-        """
+    def write_site_of_master(self, path: Path) -> None:
+        """Write a jar with the yarn-site.xml of skein's ApplicationMaster."""
         site = self.folder / "yarn-site.xml"
-        if not site.is_file() or b":include" in site.read_bytes():
-            return False
-        values = {**site_files.read(site), "yarn.am.liveness-monitor.expiry-interval-ms": "1000"}
+        values = site_files.read(site) if site.is_file() else {}
+        # skein requests containers with its heartbeats, whose interval is half of this value.
+        values["yarn.am.liveness-monitor.expiry-interval-ms"] = "1000"
+        # skein's shutdown hook reports a final status other than SUCCEEDED only in the attempt
+        # that it takes for the last one.
+        values["yarn.resourcemanager.am.max-attempts"] = "1"
         with zipfile.ZipFile(path, "w") as jar:
             jar.writestr("yarn-site.xml", site_files.content(values))
-        return True
 
     def pack(self, path: Path) -> None:
         """Write an archive of the files: nodes may have others, or tell containers of none."""
         with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as archive:
             for name in _FILES:
-                if (self.folder / name).is_file():
-                    archive.write(self.folder / name, name)
+                file = self.folder / name
+                if site_files.has_includes(file):
+                    archive.writestr(name, site_files.content(site_files.read(file)))
+                elif file.is_file():
+                    archive.write(file, name)
             # Hive's own file may have the password of the Metastore's database, so it stays here.
             with suppress(ConfigurationError):
                 site = MetastoreSettings.of().as_site()

@@ -18,6 +18,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.archive_store import ArchiveStore
 from flowyarn.deployment.wait_line import WaitLine
+from flowyarn.deployment.yarn.application_options import ApplicationOptions
 from flowyarn.deployment.yarn.application_tokens import application_tokens
 from flowyarn.deployment.yarn.environment import ShippedEnvironment, ship_environment
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration, check_tools
@@ -59,6 +60,7 @@ class Preparation:
 
     def __init__(self, configuration: Mapping[str, str], *, line: WaitLine | None = None) -> None:
         self._configuration = Configuration(configuration)
+        ApplicationOptions.of(self._configuration)  # fail before anything is uploaded
         self.line = line or WaitLine()
         self.hadoop = HadoopConfiguration.load(configuration=configuration)
         self.base = flowyarn_folder(self._configuration, self.hadoop)
@@ -132,7 +134,7 @@ class Preparation:
         return store.keep(sha256, ".jar", path, "skein")
 
     def _sweep(self) -> None:
-        """Remove old results, and folders of applications that could not do so (killed hard)."""
+        """Delete old results and archives, and the directories of killed applications."""
         remove_results(self._files, self.base, SystemClock().now_ms() - RESULTS_KEPT_MS)
         skein_base = skein_folder(self.hadoop)
         for application_id in application_folders(self._files, self.base):
@@ -145,6 +147,13 @@ class Preparation:
                 # Other programs use skein too. Our own directory proves whose application this is.
                 ApplicationFolder(filesystem(skein_base), skein_base, application_id).remove()
                 ApplicationFolder(self._files, self.base, application_id).remove()
+        # The archives of this submission have fresh leases by then.
+        self.environment.result()
+        self.skein_classes.result()
+        retention_ms = self._configuration.get(options.YARN_ARCHIVE_RETENTION).to_millis()
+        store = ArchiveStore(self._files, self.base, self._say)
+        if not self._given_up:
+            store.remove_unused(SystemClock().now_ms() - retention_ms)
 
     def _say(self, text: str) -> None:
         """Show how something goes that somebody still waits for."""

@@ -138,13 +138,20 @@ class ResourceManager:
         answer = self.get(f"/apps/{quote(application_id)}", missing=True)
         return None if answer is None else _report(answer["app"])
 
+    def has_ended(self, application_id: str) -> bool:
+        """Return whether an application has ended, or is so old that YARN has forgotten it."""
+        report = self.application(application_id)
+        return report is None or report.ended
+
     def applications(
-        self, *, states: Sequence[str] = (), user: str | None = None
+        self, *, states: Sequence[str] = (), user: str | None = None, tag: str | None = None
     ) -> list[ApplicationReport]:
         """All applications that it knows, of these states and this user."""
         query = {"states": ",".join(states)} if states else {}
         if user:
             query["user"] = user
+        if tag:
+            query["applicationTags"] = tag
         answer = self.get(f"/apps?{urlencode(query)}")
         return [_report(one) for one in (answer.get("apps") or {}).get("app") or ()]
 

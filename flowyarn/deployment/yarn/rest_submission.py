@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
+from flowyarn.deployment.yarn.application_options import Acl
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.resource_manager import ResourceManager
 from flowyarn.deployment.yarn.shipped_files import ARCHIVES
@@ -127,17 +128,20 @@ class RestSubmitter:
             ".skein.pem": _file(uploads.write("skein.pem", security.key_bytes)),
         }
         described = specification(request, skein.Security(*secrets.values()), file)
+        # skein's shutdown hook reports the final status only in the attempt that it takes for the
+        # last one. YARN's own limit is in the context.
+        described.max_attempts = 1
         service = described.services[TASK_MANAGER_SERVICE]
         script = uploads.write(f"{TASK_MANAGER_SERVICE}.sh", service.script.encode())
         service.files |= {".skein.sh": _file(script), **secrets}
         service.script = f"bash .skein.sh >{_LOGS}/{TASK_MANAGER_SERVICE}.log 2>&1"
         language = {"LANG": os.environ["LANG"]} if "LANG" in os.environ else {}
-        service.env |= language
+        service.env = language | service.env
         written = uploads.write("skein.proto", described.to_protobuf().SerializeToString())
         files = {**described.master.files, **secrets, ".skein.proto": _file(written)}
         environ = {
-            **described.master.env,
             **language,
+            **described.master.env,
             "CLASSPATH": self._class_path(),
             "SKEIN_APPLICATION_ID": application_id,
         }
@@ -148,6 +152,7 @@ class RestSubmitter:
             "application-tags": {"tag": sorted(request.tags)},
             "queue": request.queue,
             "max-app-attempts": request.max_attempts,
+            "attempt-failures-validity-interval": request.validity_interval_ms,
             "resource": {
                 "memory": request.specification.job_manager_mib,
                 "vCores": request.specification.job_manager_vcores,
@@ -156,7 +161,9 @@ class RestSubmitter:
             "am-container-spec": {
                 "local-resources": _entries(files, _local_resource),
                 "environment": _entries(environ, str),
-                "commands": {"command": _master_command(uploads.folder)},
+                # skein deletes the directory that it is given. An ApplicationMaster that fails
+                # after YARN has replaced it must not delete the files of the next attempt.
+                "commands": {"command": _master_command(f"{uploads.folder}/unused")},
                 **self._access(request),
             },
             **request.special,
@@ -165,9 +172,9 @@ class RestSubmitter:
     def _access(self, request: ApplicationRequest) -> dict[str, Any]:
         """What the application may do, and who may do something with it beside its owner."""
         access = {}
-        if request.only_for_owner:
-            nobody = {"VIEW_APP": " ", "MODIFY_APP": " "}
-            access["application-acls"] = _entries(nobody, str)
+        if request.view_acl or request.modify_acl:
+            acls = {"VIEW_APP": request.view_acl, "MODIFY_APP": request.modify_acl}
+            access["application-acls"] = _entries(acls, lambda acl: str(acl or Acl()))
         if self._tokens:
             tokens = {token.alias.decode(): token.url_string for token in self._tokens}
             access["credentials"] = {"tokens": _entries(tokens, str)}
@@ -182,7 +189,7 @@ class RestSubmitter:
 class Uploads:
     """The folder on the cluster's file system from which an application's containers have files.
 
-    skein's ApplicationMaster removes it in the end.
+    The JobManager deletes it when the application ends. After a kill, the next submission does.
     """
 
     def __init__(self, folder: str) -> None:

@@ -111,11 +111,7 @@ def _obey(cluster: YarnCluster) -> None:
             continue
         wondering = False
         if report is None or report.ended:
-            how = "is gone" if report is None else f"has ended ({report.final_status})"
-            raise ClusterError(
-                f"{cluster.application_id} {how}",
-                detail=report.diagnostics or None if report else None,
-            )
+            raise cluster.gone(report)
 
 
 def _ended_within(cluster: YarnCluster, limit_s: float) -> bool:

@@ -25,19 +25,23 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from flowyarn.deployment.yarn.application_options import Acl
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.errors import ClusterError, ConfigurationError, FlowyarnError
 from flowyarn.hadoop.gssapi import GssError, copy_ticket
 from flowyarn.hadoop.kerberos import refused
+from flowyarn.system.standard_streams import say
+from flowyarn_engine.entrypoint.yarn_supervisor import NO_SIGNAL_HANDLERS
 
 #: Options for JVMs with little to do: less compilation, one thread for garbage collection, shared
 #: classes.
 _FRUGAL = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Xshare:auto"
 _JAVA_OPTIONS = f"{_FRUGAL} -Xmx256m"
-#: Variables for the JVM of the ApplicationMaster. The template of skein's web page needs access to
-#: java.util. (Java 8 ignores this variable.)
+#: Options for the JVM of the ApplicationMaster, which follow the user's. The template of skein's
+#: web page needs access to java.util. Java 8 reads only the second variable.
 _MASTER_JAVA_OPTIONS = {
-    "JDK_JAVA_OPTIONS": f"{_FRUGAL} --add-opens=java.base/java.util=ALL-UNNAMED"
+    "JDK_JAVA_OPTIONS": f"{_FRUGAL} --add-opens=java.base/java.util=ALL-UNNAMED",
+    "JAVA_TOOL_OPTIONS": NO_SIGNAL_HANDLERS,
 }
 #: How long to wait for a driver's end after its pipe was closed (s). It does not end if a forked
 #: process holds the pipe, too.
@@ -64,6 +68,9 @@ class ApplicationRequest:
         task_manager_files: the same for TaskManagers.
         master_script, task_manager_script: what their shells run.
         environ: environment variables of all containers.
+        master_environ, task_manager_environ: The user's additional variables.
+        validity_interval_ms: How long a failed attempt counts. Only REST can set it.
+        view_acl, modify_acl: The ACLs. If both are None, every user has access.
         special: what skein cannot ask for, as YARN's REST interface calls it.
         archives: those names of `files` that are unpacked whatever their source is called.
     """
@@ -80,8 +87,14 @@ class ApplicationRequest:
     archives: frozenset[str] = frozenset()
     tags: frozenset[str] = frozenset()
     node_label: str = ""
+    task_manager_node_label: str = ""
+    gpus: int = 0
+    master_environ: Mapping[str, str] = field(default_factory=dict)
+    task_manager_environ: Mapping[str, str] = field(default_factory=dict)
     max_attempts: int = 1
-    only_for_owner: bool = False
+    validity_interval_ms: int = -1
+    view_acl: Acl | None = None
+    modify_acl: Acl | None = None
     file_systems: tuple[str, ...] = ()
     special: Mapping[str, Any] = field(default_factory=dict)
 
@@ -176,6 +189,12 @@ class SkeinDriver:
                 "here who asks",
                 hint="leave out yarn.application.type, .priority and yarn.application-attempt-"
                 "failures-validity-interval",
+            )
+        if request.max_attempts > 1:
+            say(
+                "warning: this cluster does not accept submissions over REST, so failures of the "
+                "ApplicationMaster's JVM never expire. The application ends when they reach YARN's "
+                "limit (2 by default). JobManager crashes do not count."
             )
         client = self.started()
         try:
@@ -325,23 +344,38 @@ def specification(
     wanted = request.specification
     service = skein.Service(
         resources=skein.Resources(
-            memory=wanted.task_manager_mib, vcores=wanted.task_manager_vcores
+            memory=wanted.task_manager_mib, vcores=wanted.task_manager_vcores, gpus=request.gpus
         ),
         script=request.task_manager_script,
         instances=0,
         max_restarts=0,
         allow_failures=True,
         files={name: file(name, source) for name, source in request.task_manager_files.items()},
-        env=dict(request.environ),
+        env={**request.environ, **request.task_manager_environ},
+        node_label=request.task_manager_node_label,
     )
+    master_environ = {**request.environ, **request.master_environ}
+    for name, java_options in _MASTER_JAVA_OPTIONS.items():
+        master_environ[name] = f"{master_environ.get(name, '')} {java_options}".strip()
     master = skein.Master(
         resources=skein.Resources(memory=wanted.job_manager_mib, vcores=wanted.job_manager_vcores),
         script=request.master_script,
         files={name: file(name, source) for name, source in request.files.items()},
-        env=_MASTER_JAVA_OPTIONS | dict(request.environ),
+        env=master_environ,
         security=security,
     )
-    acls = skein.ACLs(enable=True, ui_users=[request.user]) if request.only_for_owner else None
+    acls = None
+    if request.view_acl or request.modify_acl:
+        view, modify = request.view_acl or Acl(), request.modify_acl or Acl()
+        acls = skein.ACLs(
+            enable=True,
+            view_users=list(view.users),
+            view_groups=list(view.groups),
+            modify_users=list(modify.users),
+            modify_groups=list(modify.groups),
+            # The web UI can cancel jobs, so it is closed to users who may only view.
+            ui_users=[request.user, *modify.users],
+        )
     return skein.ApplicationSpec(
         services={TASK_MANAGER_SERVICE: service},
         master=master,

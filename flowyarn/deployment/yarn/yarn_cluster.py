@@ -6,15 +6,24 @@ Asks the ResourceManager over REST and the application's folder on HDFS: no JVM,
 from __future__ import annotations
 
 import re
+import socket
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import cached_property, partial
+from urllib.parse import urlsplit
 
 from flowyarn.client.rest_client import Proof, RestClient
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.resource_manager import ApplicationReport, ResourceManager
-from flowyarn.errors import AuthenticationError, ClusterError, ConfigurationError, UsageError
+from flowyarn.errors import (
+    AuthenticationError,
+    ClusterError,
+    ConfigurationError,
+    FlowyarnError,
+    UsageError,
+)
 from flowyarn.hadoop.application_folder import (
     ApplicationFolder,
     JobManagerAddress,
@@ -23,7 +32,13 @@ from flowyarn.hadoop.application_folder import (
     read_failed_calls,
 )
 from flowyarn.hadoop.hdfs import filesystem
+from flowyarn.hadoop.job_records import JobRecords, lost_jobs
 from flowyarn_engine.rpc.certificates import pinned_context
+
+#: The YARN tag of every flowyarn application.
+APPLICATION_TAG = "flowyarn"
+#: How long a JobManager may take to accept a connection before YARN is asked about it (s).
+_PROBE_S = 2.0
 
 
 def check_application_id(text: str) -> str:
@@ -42,6 +57,9 @@ def check_application_id(text: str) -> str:
 
 class ApplicationGoneError(ClusterError):
     """The application is over, or YARN knows none of that id."""
+
+    #: How to resume the application's lost jobs, if it has any.
+    recovery = ""
 
 
 class YarnCluster:
@@ -91,15 +109,37 @@ class YarnCluster:
             ClusterError: YARN does not tell.
         """
         report = self.report()
-        if report is None:
-            raise ApplicationGoneError(
-                f"YARN knows no {self.application_id}",
-                detail=f"asked: {self.resource_manager.url}",
-                hint="`yarn application -list` shows those that run",
-            )
-        if report.ended:
-            raise ended(report)
+        if report is None or report.ended:
+            raise self.gone(report)
         return report
+
+    def gone(self, report: ApplicationReport | None) -> ApplicationGoneError:
+        """Return the error for an application that has ended, which names its lost jobs."""
+        if report is None:
+            message = f"YARN knows no {self.application_id}"
+            details = [f"asked: {self.resource_manager.url}"]
+            hint = "`yarn application -list` shows those that run"
+        else:
+            how = report.state if report.state != "FINISHED" else report.final_status
+            message, details = f"{self.application_id} has ended ({how})", [report.diagnostics]
+            hint = (
+                "`yarn-session` starts a new session, `flow run -m yarn-cluster` a cluster of its "
+                "own"
+            )
+        recovery = ""
+        with suppress(FlowyarnError):  # the application's status matters more
+            if lost := lost_jobs(JobRecords(self.base).read(), self.application_id.__eq__):
+                details += ["These jobs were lost with it, and have checkpoints:"]
+                details += [f"  {job}" for job in lost]
+                hint = recovery = (
+                    "resume them on a new session with `flow apply`"
+                    if all(job.record.applied for job in lost)
+                    else f"resume them with `flow run -D{options.LOST_JOB.key}=resume`"
+                )
+        detail = "\n".join(filter(None, details))
+        error = ApplicationGoneError(message, detail=detail or None, hint=hint)
+        error.recovery = recovery
+        return error
 
     def address(self) -> JobManagerAddress:
         """Where its JobManager is.
@@ -109,6 +149,10 @@ class YarnCluster:
         """
         address = self.folder.read_address()
         if address is not None:
+            # A killed application leaves its address behind. YARN is asked only then, so that
+            # commands work while the ResourceManager is down.
+            if not _accepts_connections(address.rest):
+                self.running()
             return address
         report = self.running()
         if report.user != self.hadoop.user:
@@ -167,6 +211,15 @@ class YarnCluster:
         ApplicationFolder(filesystem(base), base, self.application_id).remove()
 
 
+def _accepts_connections(url: str) -> bool:
+    parts = urlsplit(url)
+    try:
+        socket.create_connection((parts.hostname or "", parts.port or 0), _PROBE_S).close()
+    except OSError:
+        return False
+    return True
+
+
 def failed_calls_of_ended(configuration: Mapping[str, str], job_id: str) -> bytes | None:
     """What a job's functions failed on whose application has ended; None where nothing is known.
 
@@ -196,13 +249,3 @@ def flowyarn_folder(configuration: Configuration, hadoop: HadoopConfiguration) -
 def skein_folder(hadoop: HadoopConfiguration) -> str:
     """The URL of `.skein/` of this user, where skein keeps what it uploads for an application."""
     return f"{hadoop.default_fs}/user/{hadoop.user}/.skein"
-
-
-def ended(report: ApplicationReport) -> ApplicationGoneError:
-    """The error of who wanted something of an application that is over."""
-    how = report.state if report.state != "FINISHED" else report.final_status
-    return ApplicationGoneError(
-        f"{report.application_id} has ended ({how})",
-        detail=report.diagnostics or None,
-        hint="`yarn-session` starts a new session, `flow run -m yarn-cluster` a cluster of its own",
-    )

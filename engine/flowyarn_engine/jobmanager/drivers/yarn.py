@@ -11,6 +11,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -38,6 +39,9 @@ RELEASE_GRACE_S: Final = 5.0
 EXPLAIN_S: Final = 10.0
 EXPLAIN_PAUSE_S: Final = 0.1
 
+#: The prefix of the keys in skein's key-value store that map containers to worker IDs. The store
+#: lives as long as the containers do.
+_WORKER_KEY: Final = "flow.worker/"
 _LIVE: Final = ("WAITING", "REQUESTED", "RUNNING")
 _ENDED: Final = ("SUCCEEDED", "FAILED", "KILLED")
 
@@ -62,6 +66,8 @@ class YarnApplication:
 
     async def add_page(self, route: str, target: str, name: str) -> str:
         """Have a page of ours proxied; gives its address behind the ResourceManager's proxy."""
+        with suppress(ClusterError):  # only a restarted JobManager finds a page
+            await self.call(partial(self._client.ui.remove_page, route))
         page = await self.call(partial(self._client.ui.add_page, route, target, name))
         return str(page.address)
 
@@ -73,15 +79,33 @@ class YarnApplication:
         """End the application: its containers, its staging files, and at last this process.
 
         Args:
-            status: "SUCCEEDED", "FAILED" or "KILLED". With attempts left, YARN begins another one
-                unless it succeeded.
+            status: "SUCCEEDED", "FAILED" or "KILLED".
             diagnostics: what YARN shows as the reason.
         """
         await self.call(partial(self._client.shutdown, status, diagnostics))
 
     def add_container(self, environ: dict[str, str]) -> str:
         """Ask for a TaskManager's container (blocks); gives skein's name of it."""
-        return str(self._client.add_container(SERVICE, env=environ).id)
+        name = str(self._client.add_container(SERVICE, env=environ).id)
+        self._client.kv[_WORKER_KEY + name] = environ["FLOW_TM_ID"].encode()
+        return name
+
+    def survivors(self, can_reconnect: bool) -> dict[str, str]:
+        """Return worker ID -> container for the previous JobManager's TaskManagers. Blocks.
+
+        Containers that cannot be adopted are killed.
+
+        Args:
+            can_reconnect: Whether this JobManager has the RPC port of the previous one.
+        """
+        survivors = {}
+        for container in self.containers():
+            worker_id = self._client.kv.get(_WORKER_KEY + container.id)
+            if can_reconnect and worker_id and str(container.state) == "RUNNING":
+                survivors[worker_id.decode()] = container.id
+            else:
+                self.kill_container(container.id)
+        return survivors
 
     def kill_container(self, name: str) -> None:
         """End a container, or take its request back (blocks)."""
@@ -152,6 +176,11 @@ class YarnDriver:
         self._listener = listener
         self._spawn(self._watch())
         self._spawn(self._ask_why())
+
+    def adopt(self, survivors: dict[str, str]) -> None:
+        """Watch the containers that `YarnApplication.survivors` has returned."""
+        for worker_id, name in survivors.items():
+            self._containers[worker_id] = _Container(worker_id, name)
 
     def request(self, worker_id: str) -> None:
         """See WorkerDriver."""
@@ -288,5 +317,5 @@ def _translated(work: Callable[[], T]) -> T:
     """Call skein; its errors become ours."""
     try:
         return work()
-    except (skein.exceptions.SkeinError, ValueError, OSError) as error:
+    except (skein.exceptions.SkeinError, KeyError, ValueError, OSError) as error:
         raise ClusterError("skein's ApplicationMaster refused", detail=str(error)) from error

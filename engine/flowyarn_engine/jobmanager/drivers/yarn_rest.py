@@ -12,10 +12,12 @@ import re
 import signal
 import urllib.error
 import urllib.request
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final
-from xml.etree import ElementTree
 
+from flowyarn.errors import ConfigurationError
+from flowyarn.hadoop import site_files
 from flowyarn.hadoop.gssapi import Keytab
 from flowyarn.hadoop.kerberos import cluster_opener
 from flowyarn.hadoop.tokens import RESOURCE_MANAGER_KIND, container_credentials
@@ -44,6 +46,8 @@ _MEMORY = re.compile(
     r"Current usage: .*? memory used",
     re.DOTALL,
 )
+#: The output of the check in `flowyarn.deployment.yarn.environment.glibc`.
+_GLIBC = re.compile(r"node \S+ has glibc .*")
 
 
 _opener = cluster_opener()
@@ -88,6 +92,8 @@ def end_reason(exit_status: int, diagnostics: str) -> str:
     memory = _MEMORY.search(diagnostics)
     if memory:
         return f"killed by YARN for using too much memory: {one_line(memory.group())}"
+    if glibc := _GLIBC.search(diagnostics):
+        return glibc.group()
     what = _STATUSES.get(exit_status, _exit_text(exit_status))
     line = one_line(diagnostics)
     return f"{what}: {line}" if line and exit_status in _STATUSES else what
@@ -102,10 +108,24 @@ def _exit_text(exit_status: int) -> str:
 
 def one_line(diagnostics: str) -> str:
     """The telling part of a container's diagnostics, without YARN's time stamps."""
-    memory = _MEMORY.search(diagnostics)
-    text = memory.group() if memory else diagnostics
+    cause = _MEMORY.search(diagnostics) or _GLIBC.search(diagnostics)
+    text = cause.group() if cause else diagnostics
     lines = [_STAMP.sub("", line).strip() for line in text.splitlines()]
     return " ".join(line for line in lines if line)[:REASON_CHARS_MAX]
+
+
+def has_ended(resource_managers: list[str], application_id: str) -> bool | None:
+    """Return whether an application has ended or is forgotten, or None if YARN does not answer."""
+    for address in resource_managers:
+        try:
+            report = _ask(f"{address}/ws/v1/cluster/apps/{application_id}")["app"]
+            return report["state"] in ("FINISHED", "FAILED", "KILLED")
+        except urllib.error.HTTPError as error:
+            if error.code == HTTPStatus.NOT_FOUND:
+                return True
+        except (OSError, ValueError, KeyError):
+            continue
+    return None
 
 
 def waiting_reason(resource_managers: list[str], application_id: str, asked_mib: int) -> str:
@@ -185,13 +205,9 @@ def resource_managers(configuration_folder: str | None = None) -> list[str]:
 def read_site(path: Path) -> dict[str, str]:
     """The properties of one of Hadoop's XML files; none where it cannot be read."""
     try:
-        root = ElementTree.parse(path).getroot()
-    except (OSError, ElementTree.ParseError):
+        return site_files.read(path)
+    except ConfigurationError:
         return {}
-    return {
-        (one.findtext("name") or "").strip(): (one.findtext("value") or "").strip()
-        for one in root.iter("property")
-    }
 
 
 def _get(url: str) -> dict[str, Any]:

@@ -38,9 +38,7 @@ def environment_members(installation: Installation, cache: Path) -> list[Member]
         cache: a folder that keeps what had to be compiled.
     """
     files = {name: Path(path) for name, path in installation.environment.items()}
-    binaries = [path for name, path in files.items() if _is_binary(name)]
-    search = LibrarySearch(installation.interpreter)
-    libraries = search.closure([installation.interpreter, *binaries], installation.site_folders)
+    _, libraries = native_files(installation)
     members = list(_interpreter(installation))
     texts = {
         **installation.texts,
@@ -57,6 +55,14 @@ def environment_members(installation: Installation, cache: Path) -> list[Member]
             members.append(_file(name, path, libraries))
             members.extend(_byte_code(name, path, cache))
     return members
+
+
+def native_files(installation: Installation) -> tuple[list[Path], dict[str, Path]]:
+    """Return the interpreter and extension modules, and the system libraries that they need."""
+    modules = [Path(path) for name, path in installation.environment.items() if _is_binary(name)]
+    binaries = [installation.interpreter, *modules]
+    search = LibrarySearch(installation.interpreter)
+    return binaries, search.closure(binaries, installation.site_folders)
 
 
 def _standard_library(installation: Installation, files: Mapping[str, Path]) -> dict[str, Path]:

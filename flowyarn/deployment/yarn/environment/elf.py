@@ -10,6 +10,7 @@ Nothing of this is seen by child processes, unlike LD_LIBRARY_PATH.
 from __future__ import annotations
 
 import mmap
+import re
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -24,6 +25,7 @@ _PF_READ: Final = 4
 _DT_NULL, _DT_NEEDED, _DT_STRTAB, _DT_STRSZ, _DT_RPATH, _DT_DEBUG, _DT_RUNPATH = (
     0, 1, 5, 10, 15, 21, 29,
 )  # fmt: skip
+_DT_VERNEED, _DT_VERNEEDNUM = 0x6FFFFFFE, 0x6FFFFFFF
 #: The largest memory page of any 64-bit Linux.
 _PAGE_BYTES: Final = 0x10000
 
@@ -61,6 +63,34 @@ def read_dynamic(path: Path) -> Dynamic | None:
             return None
         with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
             return _dynamic(data)
+
+
+def glibc_version(path: Path) -> tuple[int, ...]:
+    """Return the highest `GLIBC_x.y` symbol version that a file needs, or () if it needs none."""
+    with open(path, "rb") as file:
+        if file.read(len(_MAGIC)) != _MAGIC:
+            return ()
+        with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
+            names = [re.fullmatch(rb"GLIBC_([0-9.]+)", name) for name in _needed_versions(data)]
+    return max((tuple(map(int, name[1].split(b"."))) for name in names if name), default=())
+
+
+def _needed_versions(data: _Data) -> Iterator[bytes]:
+    """Yield the names in the Elf64_Vernaux entries of all Elf64_Verneed entries."""
+    values = {tag: value for _, tag, value in _entries(data)}
+    if _DT_VERNEED not in values:
+        return
+    segments = _segments(data)
+    strings = _file_offset(segments, values[_DT_STRTAB])
+    library = _file_offset(segments, values[_DT_VERNEED])
+    for _ in range(values[_DT_VERNEEDNUM]):
+        _, count, _, first, next_library = struct.unpack_from("<HHIII", data, library)
+        version = library + first
+        for _ in range(count):
+            name, next_version = struct.unpack_from("<II", data, version + 8)
+            yield bytes(data[strings + name : data.find(b"\0", strings + name)])
+            version += next_version
+        library += next_library
 
 
 def inheriting(data: bytes) -> bytes:

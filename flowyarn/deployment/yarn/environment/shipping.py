@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import json
 import os
+import platform
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
+
+import msgspec
 
 from flowyarn.client.archive import FASTEST, Member, Written, write_archive
 from flowyarn.deployment.archive_store import SUFFIX, ArchiveStore, Report, now_and_then
@@ -18,9 +22,15 @@ from flowyarn.deployment.yarn.environment.contents import (
     ENVIRONMENT,
     SOURCES,
     environment_members,
+    native_files,
     source_members,
 )
-from flowyarn.deployment.yarn.environment.installation import find_installation, fingerprint
+from flowyarn.deployment.yarn.environment.glibc import GlibcRequirement, glibc_requirement
+from flowyarn.deployment.yarn.environment.installation import (
+    Installation,
+    find_installation,
+    fingerprint,
+)
 from flowyarn.errors import ProgramError
 from flowyarn.system.cache_folder import cache_folder
 
@@ -51,11 +61,13 @@ class ShippedEnvironment:
             YARN, with visibility PRIVATE so that its cache keeps it for the user's next container.
         command: shell words that start the interpreter, relative to the container's folder.
         environ: environment variables for the container.
+        glibc: What the nodes must provide.
     """
 
     files: Mapping[str, str]
     command: str
     environ: Mapping[str, str] = field(default_factory=dict)
+    glibc: GlibcRequirement = GlibcRequirement()
 
 
 def ship_environment(
@@ -82,13 +94,20 @@ def ship_environment(
             f"the Python of this machine cannot run on the cluster: it is {sys.platform}'s",
             hint="submit from a Linux machine of the nodes' kind",
         )
+    if platform.machine() != "x86_64":
+        raise ProgramError(
+            f"YARN deployment is not supported on {platform.machine()}",
+            detail="skein's ApplicationMaster runs on x86-64 only",
+            hint="submit from an x86-64 machine",
+        )
     store = ArchiveStore(filesystem, base_url, report)
     store.make_folder()  # raises an error now, not only after the packing, which takes long
     known = _Known(cache_folder("envs"))
     installation = find_installation(known.folder)
+    key = fingerprint(installation.environment, _FORMAT, sys.version, str(installation.interpreter))
     environment = known.find_or_make(
         store,
-        fingerprint(installation.environment, _FORMAT, sys.version, str(installation.interpreter)),
+        key,
         lambda: environment_members(installation, known.byte_code),
         "the Python environment",
         report,
@@ -106,6 +125,7 @@ def ship_environment(
         # With -P Python does not import from the container's folder.
         command=f"{ENVIRONMENT}/bin/python -P",
         environ={"PYTHONNOUSERSITE": "1"},
+        glibc=known.glibc(key, installation),
     )
 
 
@@ -153,6 +173,16 @@ class _Known:
         partial.rename(note)
         return written.sha256
 
+    def glibc(self, key: str, installation: Installation) -> GlibcRequirement:
+        """Return the glibc that the installation with this fingerprint needs."""
+        note = self.folder / f"{key}.glibc.json"
+        with suppress(FileNotFoundError, msgspec.DecodeError):
+            return msgspec.json.decode(note.read_bytes(), type=GlibcRequirement)
+        binaries, libraries = native_files(installation)
+        requirement = glibc_requirement([*binaries, *libraries.values()])
+        note.write_bytes(msgspec.json.encode(requirement))
+        return requirement
+
     def _keep_archive(self, packed: Path, sha256: str) -> None:
         """Keep an archive on this machine; older ones go, but for the newest."""
         kept = self.folder / f"{sha256}{SUFFIX}"
@@ -189,7 +219,7 @@ def _pack(
             hint="name a Python that is on all nodes with -pyexec",
         ) from error
     report(
-        f"packed {what}: {written.files} files, {written.size / 1e6:.1f} MB "
+        f"packed {what}: {written.files} files, {written.size >> 20} MB "
         f"({time.monotonic() - started:.1f} s)"
     )
     return written

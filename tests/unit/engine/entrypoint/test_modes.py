@@ -16,9 +16,9 @@ from flowyarn_engine.entrypoint import modes
 from flowyarn_engine.entrypoint.high_availability import take_over
 from flowyarn_engine.entrypoint.modes import Outcome, PerJob, Session, mode_of
 from flowyarn_engine.entrypoint.specification import Specification
+from flowyarn_engine.graph.job_file import COLLECT_KIND
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.job_store import JobStore
-from flowyarn_engine.jobmanager.operator_events import COLLECT_KIND
 from flowyarn_engine.jobmanager.views import JobView
 from tests.unit.engine.jobmanager.graphs import graph
 
@@ -44,12 +44,23 @@ class Run:
         self.job_manager = JobManager(configuration, SystemClock(), epoch="1-x")
         self.job_manager.start()
         self.kept: list[JobView] = []
-        mode = PerJob(job_zip(folder, collects), attached)
+        mode = self.mode = PerJob(job_zip(folder, collects), attached)
         assert mode.job_id == JOB
         self.work = asyncio.ensure_future(mode.run(self.job_manager, "", self._keep))
 
     async def _keep(self, job: JobView) -> None:
         self.kept.append(job)
+
+
+def test_per_job_cluster_is_ready_only_after_its_job_is_submitted(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        run = Run(tmp_path, attached=False, slot_timeout="10 ms")
+        await run.mode.wait_until_ready()
+        assert [job.id for job in run.job_manager.jobs()] == [JOB]
+        await run.work
+        await run.job_manager.close()
+
+    asyncio.run(scenario())
 
 
 def test_an_application_ends_as_its_job_did(tmp_path: Path) -> None:

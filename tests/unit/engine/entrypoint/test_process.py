@@ -17,6 +17,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterError, ConfigurationError
 from flowyarn_engine.entrypoint import process
+from flowyarn_engine.taskmanager import log_handlers
 
 
 @pytest.fixture(autouse=True)
@@ -128,8 +129,8 @@ def test_full_log_files_are_kept_up_to_a_number(
     folder = Path(__file__).parents[4] / "conf" if with_settings else tmp_path
     process.configure_logging(Configuration({"env.log.max": "2"}), "jobmanager", str(folder))
     (handler,) = logging.getLogger().handlers
-    assert isinstance(handler, logging.handlers.RotatingFileHandler)
-    assert (handler.maxBytes, handler.backupCount) == (process.LOG_BYTES_MAX, 2)
+    assert isinstance(handler, log_handlers.RotatingFileHandler)
+    assert (handler.file.bytes_max, handler.file.backups) == (log_handlers.LOG_BYTES_MAX, 2)
 
 
 def test_a_file_that_does_not_say_how_to_log_is_named(

@@ -16,6 +16,7 @@ from flowyarn_engine.operators.current_task import current
 from flowyarn_engine.operators.operator import TaskInfo
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager import profiler
+from flowyarn_engine.taskmanager.code_owner import owner_of
 from flowyarn_engine.taskmanager.profiler import Profile
 
 TASK = TaskInfo("job", "name", "vertex", "Map", 1, 2, 128, 0, "attempt")
@@ -130,9 +131,10 @@ def test_recursion_and_many_stacks_have_a_limit(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_whose_a_function_is() -> None:
-    assert profiler.owner_of(__file__) == pb.USER
-    assert profiler.owner_of(json.__file__) == pb.LIBRARY
-    assert profiler.owner_of(pytest.__file__) == pb.LIBRARY
-    assert profiler.owner_of("<frozen importlib._bootstrap>") == pb.LIBRARY
-    assert profiler.owner_of(batch.__file__) == pb.FLOWYARN
-    assert profiler.owner_of(profiler.__file__) == pb.FLOWYARN
+    assert owner_of(__file__) == pb.USER
+    assert owner_of(json.__file__) == pb.LIBRARY
+    assert owner_of(pytest.__file__) == pb.LIBRARY
+    assert owner_of("<frozen importlib._bootstrap>") == pb.LIBRARY
+    assert owner_of("/opt/conda/lib/python3.11/contextlib.py") == pb.LIBRARY
+    assert owner_of(batch.__file__) == pb.FLOWYARN
+    assert owner_of(profiler.__file__) == pb.FLOWYARN

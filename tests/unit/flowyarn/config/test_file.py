@@ -67,7 +67,7 @@ def test_a_respelled_key_of_the_file_yields_to_the_command_line(write):
         ("- a\n", ["line 1"]),
         ("rest.port: 1\nrest:\n  port: 2\n", ["line 3", "rest.port"]),
         ("rest.port: x\n", ["rest.port", "'x'"]),
-        ("yarn.view.acls: x\n", ["yarn.view.acls", "does not support"]),
+        ("yarn.file-replication: 1\n", ["yarn.file-replication", "does not support"]),
     ],
 )
 def test_errors_name_file_and_line(write, text, words):

@@ -56,7 +56,8 @@ def test_every_option_does_something_or_says_that_it_does_not(option, read_optio
         assert option.no_effect in warnings[0]
         return
     (name,) = [name for name, value in vars(options).items() if value is option]
-    read = {name, f'"{option.key}"'} & read_options
+    # An option with a name of the user's is read by its prefix; see test_application_options.py.
+    read = "<name>" in option.key or {name, f'"{option.key}"'} & read_options
     assert read, f"{option.key}: nobody acts on it, so it must be refused"
 
 

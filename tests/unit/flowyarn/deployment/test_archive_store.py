@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from typing import Any
 
@@ -69,32 +70,13 @@ def test_progress_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     assert said == ["uploading the environment: 4 of 6 MB", "uploading the environment: 6 of 6 MB"]
 
 
-class Remote:
-    """What the store asks of HDFS, of a file that was last read long ago."""
-
-    def __init__(self) -> None:
-        self.client = self
-        self.times: list[tuple[str, int, int]] = []
-
-    def info(self, url: str) -> dict[str, Any]:
-        if "none" in url:
-            raise FileNotFoundError(url)
-        read_ms = 10**15 if "new" in url else 1000
-        return {"name": url, "access_time": read_ms, "modification_time": 7}
-
-    def set_times(self, path: str, modified_ms: int, read_ms: int) -> None:
-        self.times.append((path, modified_ms, read_ms))
-
-    def _strip_protocol(self, url: str) -> str:
-        return url.removeprefix("hdfs://h")
-
-
-def test_a_use_is_noted_without_a_change_that_yarn_would_refuse() -> None:
-    remote = Remote()
-    archives = ArchiveStore(remote, "hdfs://h/user/me", lambda _: None)  # type: ignore[arg-type]
-    assert archives.has("old")
-    assert archives.has("new")
-    assert not archives.has("none")
-    ((path, modified_ms, read_ms),) = remote.times
-    assert (path, modified_ms) == ("/user/me/envs/old.tar.gz", 7)
-    assert read_ms > 1_700_000_000_000
+def test_reuse_keeps_an_archive_from_expiring(tmp_path: Path) -> None:
+    archives = ArchiveStore(fsspec.filesystem("file"), str(tmp_path), lambda _: None)
+    archives.make_folder()
+    used, unused = "a" * 64, "b" * 64
+    for sha256 in (used, unused):
+        Path(archives.url(sha256)).touch()
+        os.utime(archives.url(sha256), (0, 0))
+    assert archives.has(used)
+    archives.remove_unused(before_ms=1000)
+    assert archives.has(used) and not archives.has(unused)

@@ -104,8 +104,12 @@ def test_skein_hears_that_it_is_given_up_soon(tmp_path: Path) -> None:
     hadoop = _configuration(tmp_path, yarn_site=given)
     site = tmp_path / "other"
     site.mkdir()
-    assert hadoop.write_site_of_master(tmp_path / "yarn-site.jar")
+    hadoop.write_site_of_master(tmp_path / "yarn-site.jar")
     with zipfile.ZipFile(tmp_path / "yarn-site.jar") as jar:
         jar.extractall(site)
     written = HadoopConfiguration.load({"HADOOP_CONF_DIR": str(site)}).values
-    assert written == {**given, "yarn.am.liveness-monitor.expiry-interval-ms": "1000"}
+    assert written == {
+        **given,
+        "yarn.am.liveness-monitor.expiry-interval-ms": "1000",
+        "yarn.resourcemanager.am.max-attempts": "1",
+    }

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from flowyarn.deployment.yarn.application_options import Acl
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.resource_manager import ResourceManager
@@ -41,6 +42,10 @@ def request_(tmp_path: Path) -> ApplicationRequest:
         archives=frozenset({"env"}),
         tags=frozenset({"flowyarn", "b"}),
         max_attempts=2,
+        view_acl=Acl(("eve",), ("ops",)),
+        modify_acl=Acl(("bob",)),
+        gpus=1,
+        task_manager_node_label="gpu",
     )
 
 
@@ -70,7 +75,9 @@ def test_an_application_is_described_to_yarn_and_to_skein(
     assert (environ["A"], environ["SKEIN_APPLICATION_ID"]) == ("1", ID)
     assert environ["CLASSPATH"].startswith("{{CLASSPATH}}<CPS>./*<CPS>{{HADOOP_CONF_DIR}}<CPS>")
     folder = tmp_path / "user/me/.skein" / ID
-    assert f" com.anaconda.skein.ApplicationMaster local://{folder} >" in str(container["commands"])
+    assert f".ApplicationMaster local://{folder}/unused >" in str(container["commands"])
+    acls = {entry["key"]: entry["value"] for entry in container["application-acls"]["entry"]}
+    assert acls == {"VIEW_APP": "eve ops", "MODIFY_APP": "bob "}
     files = {one["key"]: one["value"] for one in container["local-resources"]["entry"]}
     assert set(files) == {"env", "job.zip", ".skein.crt", ".skein.pem", ".skein.proto"}
     assert (files["env"]["type"], files["env"]["visibility"]) == ("ARCHIVE", "PRIVATE")
@@ -83,6 +90,8 @@ def test_an_application_is_described_to_yarn_and_to_skein(
 
     proto = skein.proto.ApplicationSpec.FromString((folder / "skein.proto").read_bytes())
     service = skein.ApplicationSpec.from_protobuf(proto).services["taskmanager"]
+    assert (service.resources.gpus, service.node_label, proto.max_attempts) == (1, "gpu", 1)
+    assert list(proto.acls.ui_users) == ["me", "bob"]
     assert service.script == "bash .skein.sh ><LOG_DIR>/taskmanager.log 2>&1"
     assert set(service.files) == {"env", ".skein.sh", ".skein.crt", ".skein.pem"}
     script = Path(service.files[".skein.sh"].source.removeprefix("local://"))

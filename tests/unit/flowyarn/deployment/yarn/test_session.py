@@ -29,6 +29,9 @@ def test_a_session_is_attended_while_yarn_does_not_tell_of_it(
                 raise answer
             return answer
 
+        def gone(self, report: Any) -> ClusterError:
+            return ClusterError(f"{self.application_id} has ended ({report.final_status})")
+
     monkeypatch.setattr(session, "WATCH_S", 0)
     with pytest.raises(ClusterError, match=r"application_1_0001 has ended \(KILLED\)"):
         session.attend(Cluster(), lambda: None)  # type: ignore[arg-type]

@@ -1,0 +1,87 @@
+"""`flow metrics`: one Prometheus target for all of the user's YARN applications."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import click
+
+from flowyarn.cli.options import ClusterOptions, FlowCommand, cluster_options
+from flowyarn.errors import ClusterError, FlowyarnError, UsageError
+from flowyarn.system.standard_streams import say
+
+
+@click.command("metrics", cls=FlowCommand)
+@click.option(
+    "--serve",
+    "address",
+    metavar="[HOST:]PORT",
+    help="Serve the metrics at /metrics, without authentication. The default host is 127.0.0.1.",
+)
+@cluster_options
+def metrics(address: str | None, cluster: ClusterOptions) -> None:
+    """Prints or serves the metrics of all your YARN applications in Prometheus' format.
+
+    Jobs that were lost with their application are included.
+    """
+    from flowyarn.config.file import load_configuration
+    from flowyarn.deployment.yarn.metrics import scrape
+
+    if cluster.jobmanager or cluster.target or cluster.executor:
+        raise UsageError(
+            "`flow metrics` covers all YARN applications and takes no -m or -t",
+            hint="scrape /metrics of the JobManager for any other cluster",
+        )
+    configuration = load_configuration(cluster.config_dir, cluster.properties).to_dict()
+    if address is None:
+        click.echo(scrape(configuration), nl=False)
+        return
+    host, _, port = address.rpartition(":")
+    if not (port.isascii() and port.isdecimal() and len(port) <= 5 and int(port) < 1 << 16):
+        raise UsageError(f"--serve must be PORT or HOST:PORT, got {address!r}")
+    scrape(configuration)  # report a missing Hadoop or Kerberos ticket before serving
+    _serve(host or "127.0.0.1", int(port), configuration)
+
+
+def _serve(host: str, port: int, configuration: Mapping[str, str]) -> None:
+    from http import HTTPStatus
+    from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+    from threading import Lock
+
+    from flowyarn.deployment.yarn.metrics import CONTENT_TYPE, scrape
+
+    scraping = Lock()
+
+    class Handler(BaseHTTPRequestHandler):
+        timeout = 30
+
+        def do_GET(self) -> None:
+            """Answer a scrape."""
+            if self.path.partition("?")[0] != "/metrics":
+                self.send_error(HTTPStatus.NOT_FOUND)
+                return
+            try:
+                with scraping:
+                    body = scrape(configuration).encode()
+            except FlowyarnError as error:
+                say(f"Cannot collect the metrics: {error}")
+                self.send_error(HTTPStatus.SERVICE_UNAVAILABLE)
+                return
+            self.send_response(HTTPStatus.OK)
+            self.send_header("Content-Type", CONTENT_TYPE)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+        def log_message(self, format: str, *arguments: object) -> None:
+            """Log no requests."""
+
+    try:
+        server = ThreadingHTTPServer((host, port), Handler)
+    except OSError as error:
+        raise ClusterError(
+            f"cannot listen on {host}:{port}", detail=error.strerror, hint="choose another address"
+        ) from error
+    with server:
+        click.echo(f"Serving metrics at http://{host}:{server.server_port}/metrics")
+        server.serve_forever()

@@ -1,0 +1,58 @@
+"""Retention of the environments and archives in `.flowyarn/envs`.
+
+Each archive has a lease: an empty file in `envs/.used` whose modification time is the archive's
+last use. Clients and running JobManagers renew it. The archive itself must not be touched, because
+YARN rejects a file that has changed since the submission, and HDFS may record no access times.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from fsspec import AbstractFileSystem
+
+#: A lease is renewed when it is this old (ms).
+RENEWAL_MS: Final = 86_400_000
+
+_LEASES: Final = ".used"
+_ARCHIVE: Final = re.compile(r"[0-9a-f]{64}(\.\w+)*|\.[0-9a-f]{64}[.\w]*\.partial")
+
+
+def renew_lease(files: AbstractFileSystem, url: str, now_ms: int) -> None:
+    """Record that an archive is in use. Blocks."""
+    directory, _, name = url.rpartition("/")
+    lease = f"{directory}/{_LEASES}/{name}"
+    if now_ms - _renewed_ms(files, lease) >= RENEWAL_MS:
+        files.makedirs(f"{directory}/{_LEASES}", exist_ok=True)
+        files.open(lease, "wb").close()
+
+
+def remove_unused(files: AbstractFileSystem, directory: str, before_ms: int) -> None:
+    """Delete the archives that were neither uploaded nor used since `before_ms`. Blocks."""
+    try:
+        entries = files.ls(directory, detail=True)
+    except FileNotFoundError:
+        return
+    for entry in entries:
+        name = entry["name"].rpartition("/")[2]
+        lease = f"{directory}/{_LEASES}/{name}"
+        is_old = _ARCHIVE.fullmatch(name) and _modified_ms(entry) < before_ms
+        if is_old and _renewed_ms(files, lease) < before_ms:
+            for path in (f"{directory}/{name}", lease):
+                with suppress(FileNotFoundError):  # another client was faster
+                    files.rm(path)
+
+
+def _renewed_ms(files: AbstractFileSystem, lease: str) -> float:
+    try:
+        return _modified_ms(files.info(lease))
+    except FileNotFoundError:
+        return 0
+
+
+def _modified_ms(info: dict[str, Any]) -> float:
+    # HDFS reports milliseconds, and a local file system seconds. Files of unknown age are retained.
+    return float(info.get("modification_time", 1000 * info.get("mtime", float("inf"))))

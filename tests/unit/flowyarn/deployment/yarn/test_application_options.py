@@ -1,0 +1,124 @@
+"""Options of YARN applications are honored or rejected by name."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.config.check import check
+from flowyarn.deployment.yarn.application_options import ApplicationOptions
+from flowyarn.deployment.yarn.environment.glibc import GlibcRequirement, glibc_requirement
+from flowyarn.deployment.yarn.metrics import MergedPage
+from flowyarn.errors import ConfigurationError
+from flowyarn_engine.jobmanager.drivers.yarn_rest import end_reason
+
+INTERVAL = "yarn.application-attempt-failures-validity-interval"
+GPU = {
+    "external-resources": "gpu",
+    "external-resource.gpu.amount": "2",
+    "external-resource.gpu.yarn.config-key": "yarn.io/gpu",
+}
+
+
+def parsed(values: dict[str, str]) -> ApplicationOptions:
+    checked, warnings = check(values)
+    assert warnings == []
+    return ApplicationOptions.of(Configuration(checked))
+
+
+@pytest.mark.parametrize(
+    "values, field, expected",
+    [
+        ({}, "attempts", 5),
+        ({}, "validity_interval_ms", 60_000),
+        ({INTERVAL: "-1"}, "validity_interval_ms", -1),
+        ({INTERVAL: "10000"}, "validity_interval_ms", 10_000),
+        ({"high-availability.type": "NONE"}, "attempts", 1),
+        ({"high-availability.type": "zookeeper"}, "attempts", 5),
+        ({"high-availability.storageDir": "hdfs:///ha/"}, "storage_dir", "hdfs:///ha"),
+        (GPU, "gpus", 2),
+        ({"containerized.master.env.TZ": "UTC"}, "master_variables", {"TZ": "UTC"}),
+        ({"containerized.master.env.TZ": "UTC"}, "task_manager_variables", {}),
+    ],
+)
+def test_option_is_honored(values: dict[str, str], field: str, expected: object) -> None:
+    assert getattr(parsed(values), field) == expected
+
+
+@pytest.mark.parametrize(
+    "text, expected",
+    [
+        ("bob,eve ops", "bob,eve ops"),
+        ("bob", "bob "),
+        (", ops", " ops"),
+        (" ops", " ops"),
+        ("*", "*"),
+    ],
+)
+def test_acl_has_hadoops_format(text: str, expected: str) -> None:
+    assert str(parsed({"yarn.view.acls": text}).view_acl) == expected
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"high-availability.type": "kubernetes"},
+        {"high-availability.type": "NONE", "yarn.application-attempts": "2"},
+        {"high-availability.cluster-id": "a"},
+        {"high-availability.start-empty": "true"},
+        {"high-availability.storageDir": "/ha"},
+        {"high-availability.kubernetes.leader-election.retry-period": "1 s"},
+        {"high-availability.jobmanager.port": "1", "yarn.application-master.port": "2"},
+        {INTERVAL: "soon"},
+        {"yarn.application-master.port": "9-1"},
+        {"yarn.modify.acls": "bob, eve"},
+        {"containerized.master.env.HADOOP_CONF_DIR": "/etc"},
+        {"containerized.taskmanager.env.A-B": "1"},
+        {"external-resource.gpu.amount": "1"},
+        {"external-resource.fpga.yarn.config-key": "yarn.io/fpga"},
+        {"external-resource.gpu.driver-factory.class": "GPUDriverFactory"},
+    ],
+    ids=str,
+)
+def test_option_is_rejected_by_name(values: dict[str, str]) -> None:
+    with pytest.raises(ConfigurationError, match=re.escape(next(iter(values)))):
+        parsed(values)
+
+
+def test_glibc_requirement_matches_the_version_strings_in_the_binary() -> None:
+    binary = Path("/bin/sh").resolve()
+    versions = re.findall(rb"GLIBC_([0-9.]+)\0", binary.read_bytes())
+    highest = max(versions, key=lambda version: [*map(int, version.split(b"."))]).decode()
+    assert glibc_requirement([binary, Path(__file__)]) == GlibcRequirement(highest, (binary.name,))
+
+
+@pytest.mark.parametrize("version, code", [("2.9", 0), ("2.999", 1)])
+def test_glibc_check_names_both_versions(version: str, code: int, tmp_path: Path) -> None:
+    script = GlibcRequirement(version, ("it's.so",)).shell_check() + f"{sys.executable} -c ''"
+    environ = {"LOG_DIRS": f"{tmp_path},/other", "NM_HOST": "node7", "PATH": "/usr/bin:/bin"}
+    result = subprocess.run(["bash", "-c", script], env=environ, capture_output=True, text=True)
+    assert result.returncode == code
+    if code:
+        reason = end_reason(1, f"Last 4096 bytes:\n{(tmp_path / 'glibc.stderr').read_text()}")
+        assert re.match(r"node node7 has glibc 2\.\d+, .* needs glibc 2\.999 for it's.so", reason)
+
+
+def test_merged_page_groups_samples_and_adds_labels() -> None:
+    text = (
+        '# HELP a x y\n# TYPE a gauge\na{host="h"} 1\n# HELP b z\n# TYPE b gauge\nb{host="h"} 2\n'
+    )
+    page = MergedPage()
+    page.add_page(text, {"app": "1"})
+    page.add_page(text, {"app": '"2"'})
+    assert str(page).splitlines()[:5] == [
+        "# HELP a x y",
+        "# TYPE a gauge",
+        'a{app="1",host="h"} 1',
+        r'a{app="\"2\"",host="h"} 1',
+        "# HELP b z",
+    ]

@@ -93,6 +93,7 @@ nav:
           - guides/security.md
       - Clusters:
           - guides/yarn.md
+          - guides/yarn-high-availability.md
           - guides/company-hadoop.md
           - guides/kubernetes.md
   - Reference:

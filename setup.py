@@ -3,8 +3,8 @@
 from setuptools import Extension, setup
 
 KERNEL = Extension(
-    "flowyarn.records.kernel",
-    ["flowyarn/records/kernel.pyx"],
+    "flowyarn.native.kernel",
+    ["flowyarn/native/kernel.pyx"],
     extra_compile_args=["-g0"],
     optional=True,
 )

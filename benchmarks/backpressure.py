@@ -98,8 +98,8 @@ def flood(env, folder: str) -> None:
 def other(env, folder: str) -> None:
     """Another job on the same TaskManagers."""
     from flowyarn.common import WatermarkStrategy
-    from flowyarn.connectors.discard import DiscardingSink
     from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
+    from flowyarn.io.discard import DiscardingSink
 
     numbers = env.from_source(
         NumberSequenceSource(1, OTHER_RECORDS), WatermarkStrategy.no_watermarks(), "numbers"

@@ -38,10 +38,10 @@ import measure
 import run
 
 from flowyarn.common import Configuration, Types
-from flowyarn.connectors.discard import DiscardingSink
 from flowyarn.datastream import KeyedProcessFunction, StreamExecutionEnvironment
 from flowyarn.datastream.functions import SourceFunction
 from flowyarn.datastream.state import ValueStateDescriptor
+from flowyarn.io.discard import DiscardingSink
 
 #: The function writes a line down whenever it has seen so many records.
 LINE_RECORDS = 16_384

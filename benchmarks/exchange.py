@@ -41,9 +41,9 @@ from flowyarn_engine.network.connect import DataPlane
 from flowyarn_engine.network.elements import EndOfInput
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.certificates import certificates_of
-from flowyarn_engine.taskmanager.mailbox import SlotMailbox
-from flowyarn_engine.taskmanager.slot import GC_THRESHOLD
-from flowyarn_engine.taskmanager.zygote_client import child_environment
+from flowyarn_engine.taskmanager.process.slot import GC_THRESHOLD
+from flowyarn_engine.taskmanager.process.zygote_client import child_environment
+from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox
 
 TYPE = Types.ROW_NAMED(["k", "ts", "v"], [Types.STRING(), Types.LONG(), Types.DOUBLE()])
 _RESULT = struct.Struct("<dq")

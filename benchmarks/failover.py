@@ -24,11 +24,11 @@ from typing import Any, Final
 
 from flowyarn.client.connect import connect
 from flowyarn.common import Configuration, Types
-from flowyarn.connectors.discard import DiscardingSink
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.functions import KeyedProcessFunction, SourceFunction
 from flowyarn.datastream.state import ValueStateDescriptor
 from flowyarn.errors import FlowyarnError
+from flowyarn.io.discard import DiscardingSink
 
 sys.path.append(str(Path(__file__).parents[1] / "tests" / "support"))
 from ports import free_port

@@ -28,10 +28,8 @@ from measure import spread
 
 from flowyarn.common import WatermarkStrategy
 from flowyarn.common.typeinfo import Types
-from flowyarn.connectors.base import Committer
 from flowyarn.connectors.delta.committer import DeltaCommitter
 from flowyarn.connectors.delta.log import CHECKPOINT_INTERVAL, open_or_create
-from flowyarn.connectors.discard import DiscardingSink
 from flowyarn.connectors.iceberg.committer import IcebergCommitter
 from flowyarn.connectors.lake.files import DataFile
 from flowyarn.datastream import StreamExecutionEnvironment
@@ -39,6 +37,8 @@ from flowyarn.datastream.connectors.delta import DeltaSource
 from flowyarn.datastream.connectors.file_system import FileSource
 from flowyarn.datastream.connectors.iceberg import CatalogLoader, IcebergSource, TableLoader
 from flowyarn.datastream.formats.parquet import ParquetColumnarRowInputFormat
+from flowyarn.io.base import Committer
+from flowyarn.io.discard import DiscardingSink
 
 READING: Final = Types.ROW_NAMED(
     ["id", "ts", "temp"], [Types.STRING(), Types.LONG(), Types.DOUBLE()]

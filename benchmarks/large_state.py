@@ -24,10 +24,10 @@ import run
 from checkpoints import await_condition
 
 from flowyarn.common import Configuration, Types, WatermarkStrategy
-from flowyarn.connectors.discard import DiscardingSink
 from flowyarn.datastream import KeyedProcessFunction, MapFunction, StreamExecutionEnvironment
 from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
 from flowyarn.datastream.state import ValueStateDescriptor
+from flowyarn.io.discard import DiscardingSink
 
 
 class Slowly(MapFunction):

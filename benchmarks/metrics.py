@@ -26,8 +26,8 @@ from standalone import StandaloneCluster  # noqa: E402
 
 from flowyarn.datastream.operator_specs import MapSpec  # noqa: E402
 from flowyarn.records.batch import RecordBatch  # noqa: E402
-from flowyarn_engine.taskmanager import cancellation  # noqa: E402
-from flowyarn_engine.taskmanager.task_metrics import TaskMetricsReporter  # noqa: E402
+from flowyarn_engine.taskmanager.task import cancellation  # noqa: E402
+from flowyarn_engine.taskmanager.task.task_metrics import TaskMetricsReporter  # noqa: E402
 from tests.unit.engine.taskmanager.tasks import Gate, make_task  # noqa: E402
 
 BATCHES, REPORTS, REQUESTS = 20_000, 2_000, 300

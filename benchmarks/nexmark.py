@@ -31,7 +31,6 @@ import run
 
 from flowyarn.common import Encoder, Time, Types, WatermarkStrategy
 from flowyarn.common.watermark_strategy import TimestampAssigner
-from flowyarn.connectors.discard import DiscardingSink
 from flowyarn.datastream import (
     AggregateFunction,
     KeyedCoProcessFunction,
@@ -46,6 +45,7 @@ from flowyarn.datastream.window import (
     SlidingEventTimeWindows,
     TumblingEventTimeWindows,
 )
+from flowyarn.io.discard import DiscardingSink
 
 # ---------------------------------------------------------------------------------- the streams
 

@@ -60,7 +60,7 @@ from flowyarn.datastream.window import (
 try:  # `--beside` runs this file with older checkouts, too, which have the sink here
     from flowyarn.datastream.connectors.discard import DiscardingSink
 except ImportError:
-    from flowyarn.connectors.discard import DiscardingSink
+    from flowyarn.io.discard import DiscardingSink
 
 KEYS = 100
 

@@ -20,10 +20,10 @@ import pyarrow.parquet
 
 from flowyarn.common import WatermarkStrategy
 from flowyarn.common.typeinfo import Types
-from flowyarn.connectors.discard import DiscardingSink
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.connectors.file_system import FileSource
 from flowyarn.datastream.formats.parquet import ParquetColumnarRowInputFormat
+from flowyarn.io.discard import DiscardingSink
 
 READING = Types.ROW_NAMED(["id", "ts", "temp"], [Types.STRING(), Types.LONG(), Types.DOUBLE()])
 

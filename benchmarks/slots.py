@@ -39,8 +39,8 @@ STARTED_WITHIN_S = 300.0
 def exchange(env: Any) -> None:
     """Each slot sends to all others, as fast as it can."""
     from flowyarn.common import Types, WatermarkStrategy
-    from flowyarn.connectors.discard import DiscardingSink
     from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
+    from flowyarn.io.discard import DiscardingSink
 
     env.enable_checkpointing(CHECKPOINT_INTERVAL_MS)
     numbers = env.from_source(

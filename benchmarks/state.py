@@ -265,7 +265,7 @@ def main() -> None:
     arguments = parser.parse_args()
     if arguments.case:
         if arguments.case.startswith("operator"):
-            from flowyarn_engine.taskmanager.slot import GC_THRESHOLD
+            from flowyarn_engine.taskmanager.process.slot import GC_THRESHOLD
 
             gc.set_threshold(GC_THRESHOLD, *gc.get_threshold()[1:])
         print(globals()[arguments.case](arguments.keys))

@@ -161,8 +161,8 @@ WORKLOADS = {one.__name__: one for one in (w1_fields, w1_lambdas, w2_fields, w2_
 
 
 def main():
-    from flowyarn.connectors.discard import DiscardingSink
     from flowyarn.datastream import StreamExecutionEnvironment
+    from flowyarn.io.discard import DiscardingSink
 
     workload, path = sys.argv[1:3]
     env = StreamExecutionEnvironment.get_execution_environment()

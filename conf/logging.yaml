@@ -7,7 +7,7 @@ formatters:
     format: "%(asctime)s %(levelname)-5s %(name)-48s - %(message)s"
 handlers:
   file:
-    class: flowyarn_engine.taskmanager.log_handlers.RotatingFileHandler  # for its owner alone
+    class: flowyarn_engine.taskmanager.diagnostics.log_handlers.RotatingFileHandler  # for its owner alone
     filename: "{log_file}"
     formatter: line
     maxBytes: 104857600

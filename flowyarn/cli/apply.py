@@ -12,22 +12,19 @@ from typing import TYPE_CHECKING
 
 import click
 
-from flowyarn.cli.options import (
-    ClusterOptions,
-    FlowCommand,
-    ProgramOptions,
-    allow_option,
-    cluster_options,
-)
-from flowyarn.cli.upgrades import build_submission, refuse_clusters_of_one_job, timeout_option
-from flowyarn.cli.yarn_options import YarnOptions, application_options
+from flowyarn.cli.options import FlowCommand, allow_option, cluster_options
+from flowyarn.cli.upgrades import refuse_clusters_of_one_job, timeout_option
+from flowyarn.cli.yarn_options import application_options
 from flowyarn.errors import FlowyarnError, UsageError
 from flowyarn.system.read_only import EVERYTHING, with_absolute_paths
+from flowyarn.tools.launch import build_submission
+from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
 if TYPE_CHECKING:
-    from flowyarn.deployment.applied_jobs.changes import Change, Found, Wanted
-    from flowyarn.deployment.applied_jobs.manifest import JobSpec, Manifest
-    from flowyarn.deployment.upgrades import Submission, Upgrades
+    from flowyarn.tools.apply.manifest import JobSpec, Manifest
+    from flowyarn.tools.apply.plan import Change, Found, Wanted
+    from flowyarn.tools.apply.upgrades import Upgrades
+    from flowyarn.tools.launch import Submission
 
 
 @click.command("apply", cls=FlowCommand)
@@ -62,13 +59,13 @@ def apply(
     New ones are started. Changed ones are stopped with a savepoint, and go on from it; if the new
     version does not come up, the old one does. What has not changed runs on.
     """
-    from flowyarn.cli.targets import cluster_client
-    from flowyarn.deployment.applied_jobs.changes import Action, decide
-    from flowyarn.deployment.applied_jobs.found_jobs import describe, found_jobs
-    from flowyarn.deployment.applied_jobs.manifest import read_manifest
-    from flowyarn.deployment.upgrades import Upgrades
     from flowyarn.system.error_text import describe as describe_error
     from flowyarn.system.standard_streams import say
+    from flowyarn.tools.apply.discovery import describe, found_jobs
+    from flowyarn.tools.apply.manifest import read_manifest
+    from flowyarn.tools.apply.plan import Action, decide
+    from flowyarn.tools.apply.upgrades import Upgrades
+    from flowyarn.tools.targets import cluster_client
 
     if allowed and not (dry_run or rehearse):
         raise UsageError("--allow needs --dry-run or --rehearse")
@@ -117,8 +114,8 @@ def _from_earlier_applications(
     """Return what other YARN applications ran last for the entries that are not running here."""
     from msgspec.structs import replace as replace_fields
 
-    from flowyarn.cli.targets import yarn_cluster
-    from flowyarn.deployment.applied_jobs.found_jobs import recorded_jobs
+    from flowyarn.tools.apply.discovery import recorded_jobs
+    from flowyarn.tools.targets import yarn_cluster
 
     session = yarn_cluster(cluster, yarn)
     if session is None:
@@ -164,9 +161,9 @@ def _build(
 ) -> tuple[Wanted, Submission]:
     import msgspec
 
-    from flowyarn.deployment.applied_jobs.changes import Wanted
-    from flowyarn.deployment.applied_jobs.found_jobs import mark
-    from flowyarn.deployment.applied_jobs.versions import version_of
+    from flowyarn.tools.apply.discovery import mark
+    from flowyarn.tools.apply.plan import Wanted
+    from flowyarn.tools.apply.versions import version_of
 
     # Options of `-D` hold for every job, as if they stood in the file.
     configuration = {**spec.configuration, **cluster.properties}
@@ -208,7 +205,7 @@ def _rehearse(
 ) -> int:
     """Try the changed jobs out beside those that run; 1 if rows of any differ, else 0."""
     from flowyarn.cli.rehearse import rehearse_program
-    from flowyarn.deployment.applied_jobs.changes import Action
+    from flowyarn.tools.apply.plan import Action
 
     differ = 0
     for change in changes:
@@ -226,8 +223,8 @@ def _rehearse(
 def _carry_out(
     upgrades: Upgrades, change: Change, built: dict[str, tuple[Wanted, Submission]]
 ) -> None:
-    from flowyarn.deployment.applied_jobs.changes import Action
-    from flowyarn.deployment.applied_jobs.manifest import STATELESS
+    from flowyarn.tools.apply.manifest import STATELESS
+    from flowyarn.tools.apply.plan import Action
 
     if change.action is Action.STOP:
         assert change.job is not None, "it runs"

@@ -7,16 +7,11 @@ from typing import TYPE_CHECKING
 import click
 
 from flowyarn.cli.completion import job_argument
-from flowyarn.cli.options import (
-    ClusterOptions,
-    FlowCommand,
-    cluster_options,
-    folder_and_job,
-    optional_folder,
-)
-from flowyarn.cli.targets import cluster_client, whole_id
-from flowyarn.cli.yarn_options import YarnOptions, application_options
+from flowyarn.cli.options import FlowCommand, cluster_options, folder_and_job, optional_folder
+from flowyarn.cli.yarn_options import application_options
 from flowyarn.errors import FlowyarnError
+from flowyarn.tools.options import ClusterOptions, YarnOptions
+from flowyarn.tools.targets import cluster_client, whole_id
 
 if TYPE_CHECKING:
     from flowyarn.client.rest_client import RestClient

@@ -9,11 +9,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from flowyarn.cli.options import ClusterOptions
-from flowyarn.cli.targets import cluster_client
-from flowyarn.cli.yarn_options import YarnOptions
 from flowyarn.errors import FlowyarnError
 from flowyarn.system.text import printable
+from flowyarn.tools.options import ClusterOptions, YarnOptions
+from flowyarn.tools.targets import cluster_client
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem

@@ -14,25 +14,19 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from flowyarn.cli.failed_jobs import folder_of
-from flowyarn.cli.options import (
-    ClusterOptions,
-    FlowCommand,
-    ProgramOptions,
-    allow_option,
-    cluster_options,
-    program_options,
-)
-from flowyarn.cli.yarn_options import YarnOptions, run_options
+from flowyarn.cli.options import FlowCommand, allow_option, cluster_options, program_options
+from flowyarn.cli.yarn_options import run_options
 from flowyarn.errors import FlowyarnError, UsageError
 from flowyarn.system.read_only import read_only_environment
 from flowyarn.system.text import printable
+from flowyarn.tools.debug.failed_jobs import folder_of
+from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
 #: Environment variables by which the child process gets its task; see
-#: `flowyarn/deployment/debugger.py`.
+#: `flowyarn/tools/debug/process.py`.
 CALL_VARIABLE, ALONE_VARIABLE = "FLOWYARN_FAILED_CALL", "FLOWYARN_CALL_ALONE"
 TRUSTED_VARIABLE = "FLOWYARN_CALL_TRUSTED"
-#: The same for `flowyarn/testing/debugging.py`: the port where an editor is waited for.
+#: The same for `flowyarn/tools/debug/post_mortem.py`: the port where an editor is waited for.
 LISTEN_VARIABLE = "FLOWYARN_DEBUG_LISTEN"
 RESULT_SUFFIX = ".result"
 
@@ -184,7 +178,7 @@ def debug(
         given = path.with_name(path.name + RESULT_SUFFIX)
         folder: Path | None = None
         if operator is not None or replays:
-            from flowyarn.cli.debug_state import DebuggedJob
+            from flowyarn.tools.debug.state_replay import DebuggedJob
 
             debugged = DebuggedJob(job, cluster, yarn, Path(temporary))
             version = _version(program, debugged.program)
@@ -309,11 +303,11 @@ def _call(
         allowed: The targets that are exempt from read-only mode.
         alone: nobody is there to debug it.
     """
-    from flowyarn.cli.launch import launch
+    from flowyarn.tools.launch import launch
 
     sys.stdout.flush()
     if isinstance(version, Path):
-        command = [sys.executable, "-P", "-m", "flowyarn.deployment.debugger"]
+        command = [sys.executable, "-P", "-m", "flowyarn.tools.debug.process"]
         environment = {**os.environ, **read_only_environment(allowed)}
         command += [str(path), str(version)]
         return subprocess.run(command, env=environment, check=False).returncode
@@ -326,7 +320,7 @@ def _call(
 
 def _write_test(path: Path, call: FailedCall, program: ProgramOptions, given: str | None) -> None:
     """Write a test of a call, with what it has given if it went well."""
-    from flowyarn.client.written_test import test_of
+    from flowyarn.tools.debug.reproducer import test_of
 
     assert program.program is not None, "looked at before"
     _write(path, test_of(call, path, Path(program.program), program.arguments, given))

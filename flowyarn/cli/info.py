@@ -9,17 +9,16 @@ import click
 
 from flowyarn.cli.completion import jobs_of_cluster
 from flowyarn.cli.options import (
-    ClusterOptions,
     FlowCommand,
-    ProgramOptions,
     allow_option,
     cluster_options,
     json_option,
     program_options,
 )
-from flowyarn.cli.yarn_options import YarnOptions, run_options
+from flowyarn.cli.yarn_options import run_options
 from flowyarn.errors import UsageError
 from flowyarn.system.ids import begins_id
+from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -75,6 +74,6 @@ def info(
 
         show_job(named, cluster, yarn, as_json=as_json)
         return 0
-    from flowyarn.cli.launch import launch
+    from flowyarn.tools.launch import launch
 
     return launch(program, cluster, yarn, plan_only="json" if as_json else "text", allowed=allowed)

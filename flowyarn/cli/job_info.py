@@ -10,10 +10,9 @@ from typing import Any, Final
 import click
 
 from flowyarn.cli.list_jobs import moment, news_of, print_diagnosis
-from flowyarn.cli.options import ClusterOptions
-from flowyarn.cli.targets import cluster_client, whole_id
-from flowyarn.cli.yarn_options import YarnOptions
 from flowyarn.system.text import printable
+from flowyarn.tools.options import ClusterOptions, YarnOptions
+from flowyarn.tools.targets import cluster_client, whole_id
 
 #: The number of different errors that are shown; the web page has more.
 _ERRORS_MAX: Final = 3

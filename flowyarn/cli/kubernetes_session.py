@@ -23,8 +23,8 @@ from flowyarn.errors import UsageError
 def cli(properties: Mapping[str, str], config_dir: str | None, verbose: bool) -> int:
     """Starts a cluster on Kubernetes, and returns when it is up."""
     from flowyarn.config.file import load_configuration
-    from flowyarn.deployment.interrupts import interruptible
     from flowyarn.deployment.kubernetes.cluster import KubernetesCluster
+    from flowyarn.deployment.program.interrupts import interruptible
 
     values = load_configuration(config_dir, properties).to_dict()
     if values.get("execution.attached", "false").lower() == "true":

@@ -9,11 +9,12 @@ from typing import Any
 
 import click
 
-from flowyarn.cli.options import ClusterOptions, FlowCommand, cluster_options, json_option
-from flowyarn.cli.targets import cluster_client
-from flowyarn.cli.yarn_options import YarnOptions, application_options
+from flowyarn.cli.options import FlowCommand, cluster_options, json_option
+from flowyarn.cli.yarn_options import application_options
 from flowyarn.errors import ClusterError
 from flowyarn.system.text import printable
+from flowyarn.tools.options import ClusterOptions, YarnOptions
+from flowyarn.tools.targets import cluster_client
 
 _SCHEDULED = ("CREATED", "INITIALIZING")
 _TERMINATED = ("FINISHED", "FAILED", "CANCELED", "SUSPENDED")

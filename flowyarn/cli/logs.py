@@ -13,8 +13,14 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from flowyarn.cli.completion import jobs_of_cluster
-from flowyarn.cli.options import ClusterOptions, FlowCommand, configuration_options, json_option
-from flowyarn.cli.targets import (
+from flowyarn.cli.options import FlowCommand, configuration_options, json_option
+from flowyarn.cli.yarn_options import application_options
+from flowyarn.errors import ClusterError, UsageError
+from flowyarn.system.ids import SHORT_ID_HEX_DIGITS, begins_id
+from flowyarn.system.standard_streams import say
+from flowyarn.system.text import printable
+from flowyarn.tools.options import ClusterOptions, YarnOptions
+from flowyarn.tools.targets import (
     KUBERNETES_APPLICATION,
     KUBERNETES_SESSION,
     LOCAL,
@@ -22,11 +28,6 @@ from flowyarn.cli.targets import (
     YARN_CLUSTER,
     cluster_client,
 )
-from flowyarn.cli.yarn_options import YarnOptions, application_options
-from flowyarn.errors import ClusterError, UsageError
-from flowyarn.system.ids import SHORT_ID_HEX_DIGITS, begins_id
-from flowyarn.system.standard_streams import say
-from flowyarn.system.text import printable
 
 if TYPE_CHECKING:
     from flowyarn.client.logs.lines import LogLine

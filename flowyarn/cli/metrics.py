@@ -6,9 +6,10 @@ from collections.abc import Mapping
 
 import click
 
-from flowyarn.cli.options import ClusterOptions, FlowCommand, cluster_options
+from flowyarn.cli.options import FlowCommand, cluster_options
 from flowyarn.errors import ClusterError, FlowyarnError, UsageError
 from flowyarn.system.standard_streams import say
+from flowyarn.tools.options import ClusterOptions
 
 
 @click.command("metrics", cls=FlowCommand)

@@ -5,14 +5,15 @@ from __future__ import annotations
 import functools
 import os
 import re
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field, fields
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from collections.abc import Callable, Iterable
+from dataclasses import fields
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from flowyarn.errors import UsageError
 from flowyarn.system.ids import begins_id
+from flowyarn.tools.options import ClusterOptions, ProgramOptions
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -20,9 +21,6 @@ if TYPE_CHECKING:
 F = TypeVar("F", bound=Callable[..., Any])
 
 _FOLDER_VARIABLE = "FLOW_CONF_DIR"
-
-#: The configuration that `-d` stands for.
-DETACHED: Final = {"execution.attached": "false"}
 
 
 class FlowCommand(click.Command):
@@ -71,61 +69,6 @@ class FlowCommand(click.Command):
 #: Several letters behind one dash are an old form of a long option; but `-Dkey=value` is `-D` with
 #: its value.
 _LETTERS = re.compile(r"-(?!D)[A-Za-z]{2,}")
-
-
-@dataclass(frozen=True, kw_only=True)
-class ClusterOptions:
-    """What a command line says about the cluster, and sets for it.
-
-    Attributes:
-        jobmanager: of -m.
-        target: of -t.
-        executor: of -e, the old name of -t.
-        properties: of -D.
-        config_dir: of --configDir.
-        verbose: -v was given.
-    """
-
-    jobmanager: str | None = None
-    target: str | None = None
-    executor: str | None = None
-    properties: Mapping[str, str] = field(default_factory=dict)
-    config_dir: str | None = None
-    verbose: bool = False
-
-
-@dataclass(frozen=True, kw_only=True)
-class ProgramOptions:
-    """What a command line says about the program.
-
-    Attributes:
-        program: what PROGRAM names.
-        arguments: what follows it.
-        first_arguments: of -a.
-        entry: of -c.
-        python: of -py, a program.
-        module: of -pym, a program.
-        python_files, archives: of -pyfs and -pyarch, each with commas in it.
-        requirements: of -pyreq.
-        executable: of -pyexec.
-        client_executable: of -pyclientexec.
-        python_path: of -pypath.
-        parallelism: of -p.
-    """
-
-    program: str | None
-    arguments: tuple[str, ...]
-    first_arguments: tuple[str, ...]
-    entry: str | None
-    python: str | None
-    module: str | None
-    python_files: tuple[str, ...]
-    archives: tuple[str, ...]
-    requirements: str | None
-    executable: str | None
-    client_executable: str | None
-    python_path: str | None
-    parallelism: int | None
 
 
 def _as_one(function: F, argument: str, options_type: type) -> F:
@@ -345,7 +288,7 @@ def folder_and_job(folder: str | None, job_id: str | None, purpose: str) -> tupl
             hint="`flow list` shows the ids; their first 8 digits are enough",
         )
     if folder:
-        from flowyarn.connectors.files.filesystems import absolute
+        from flowyarn.io.filesystems import absolute
 
         folder = absolute(folder)
     return folder or None, job_id.lower()

@@ -9,16 +9,11 @@ from typing import TYPE_CHECKING
 import click
 
 from flowyarn.cli.completion import job_argument
-from flowyarn.cli.options import (
-    ClusterOptions,
-    FlowCommand,
-    cluster_options,
-    folder_and_job,
-    json_option,
-)
-from flowyarn.cli.targets import cluster_client, whole_id
-from flowyarn.cli.yarn_options import YarnOptions, application_options
+from flowyarn.cli.options import FlowCommand, cluster_options, folder_and_job, json_option
+from flowyarn.cli.yarn_options import application_options
 from flowyarn.errors import FlowyarnError, UsageError
+from flowyarn.tools.options import ClusterOptions, YarnOptions
+from flowyarn.tools.targets import cluster_client, whole_id
 
 if TYPE_CHECKING:
     from flowyarn.client.rest_client import RestClient
@@ -58,8 +53,8 @@ def profile(
 
     Its tasks are looked at a hundred times a second meanwhile, which takes about 1 % of theirs.
     """
-    from flowyarn.client import flame_graph
     from flowyarn.client.operations import carry_out
+    from flowyarn.tools import flame_graph
 
     if output is not None:
         _check(output, as_json)

@@ -13,21 +13,16 @@ from typing import TYPE_CHECKING
 
 import click
 
-from flowyarn.cli.options import (
-    ClusterOptions,
-    FlowCommand,
-    ProgramOptions,
-    allow_option,
-    cluster_options,
-    program_options,
-)
-from flowyarn.cli.upgrades import build_submission, refuse_clusters_of_one_job, timeout_option
-from flowyarn.cli.yarn_options import YarnOptions, run_options
+from flowyarn.cli.options import FlowCommand, allow_option, cluster_options, program_options
+from flowyarn.cli.upgrades import refuse_clusters_of_one_job, timeout_option
+from flowyarn.cli.yarn_options import run_options
 from flowyarn.errors import ProgramError, UsageError
 from flowyarn.system.termination import ending_in_order
+from flowyarn.tools.launch import build_submission
+from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
 if TYPE_CHECKING:
-    from flowyarn.cli.trial_runs import Version
+    from flowyarn.tools.rehearse.runner import Version
 
 
 class _RehearseCommand(FlowCommand):
@@ -159,8 +154,8 @@ def rehearse_program(
     Raises:
         FlowyarnError: one of the versions cannot be tried out, or fails.
     """
-    from flowyarn.cli import rehearsal_report as report
-    from flowyarn.cli.trial_runs import Trials
+    from flowyarn.tools.rehearse import report
+    from flowyarn.tools.rehearse.runner import Trials
     from flowyarn_engine.entrypoint.job_state import steady
 
     _check_program(program)
@@ -224,9 +219,9 @@ def _shared_folder(savepoint: str, cluster: ClusterOptions, yarn: YarnOptions) -
     Raises:
         UsageError: none is known.
     """
-    from flowyarn.cli.targets import find_target
     from flowyarn.config.options import SAVEPOINT_DIR
-    from flowyarn.connectors.files.filesystems import absolute
+    from flowyarn.io.filesystems import absolute
+    from flowyarn.tools.targets import find_target
     from flowyarn_engine.entrypoint.job_state import job_folder
 
     if savepoint:
@@ -246,7 +241,7 @@ def _empty(folder: Path) -> Path:
         UsageError: there is something in it.
         OutputError: it cannot be made.
     """
-    from flowyarn.connectors.files.filesystems import writing
+    from flowyarn.io.filesystems import writing
 
     with writing(str(folder)):
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -276,8 +271,8 @@ def _deployed(
     Raises:
         FlowyarnError: there is no such job.
     """
-    from flowyarn.cli.targets import cluster_client
     from flowyarn.client.failed_calls import fetch_program, find_job
+    from flowyarn.tools.targets import cluster_client
 
     client = cluster_client(cluster, yarn)
     job_id = find_job(client, job)
@@ -290,10 +285,10 @@ def _savepoint(job_id: str, span: str, cluster: ClusterOptions, yarn: YarnOption
     Raises:
         FlowyarnError: none can be taken.
     """
-    from flowyarn.cli.targets import cluster_client
     from flowyarn.client.operations import carry_out
-    from flowyarn.config.units import format_duration, parse_duration
+    from flowyarn.common.units import format_duration, parse_duration
     from flowyarn.system.clock import SystemClock
+    from flowyarn.tools.targets import cluster_client
     from flowyarn_engine.entrypoint.job_state import expire_rehearsal_savepoints
 
     try:
@@ -325,7 +320,7 @@ def _refuse_applied(deployed: Path) -> None:
     Raises:
         UsageError: the job is one.
     """
-    from flowyarn.testing.deployed_program import DeployedProgram
+    from flowyarn.tools.deployed_program import DeployedProgram
     from flowyarn_engine.graph.job_file import APPLIED
 
     if said := DeployedProgram(deployed).graph.configuration.get(APPLIED):
@@ -357,8 +352,8 @@ def _promote(
     Raises:
         FlowyarnError: it did not come up; the old one runs.
     """
-    from flowyarn.cli.targets import cluster_client
-    from flowyarn.deployment.upgrades import Upgrades
+    from flowyarn.tools.apply.upgrades import Upgrades
+    from flowyarn.tools.targets import cluster_client
 
     new = build_submission(program, cluster, yarn, path)
     click.echo()

@@ -7,15 +7,9 @@ from pathlib import Path
 
 import click
 
-from flowyarn.cli.options import (
-    DETACHED,
-    ClusterOptions,
-    FlowCommand,
-    ProgramOptions,
-    cluster_options,
-    program_options,
-)
-from flowyarn.cli.yarn_options import YarnOptions, run_options
+from flowyarn.cli.options import FlowCommand, cluster_options, program_options
+from flowyarn.cli.yarn_options import run_options
+from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, YarnOptions
 
 
 @click.command(
@@ -80,7 +74,7 @@ def run(
     PROGRAM is a .py or .sql file, a folder or .zip of a package, or a wheel; - is the standard
     input.
     """
-    from flowyarn.cli.launch import launch
+    from flowyarn.tools.launch import launch
 
     extra = dict(DETACHED) if detached else {}
     if cancel_on_exit:
@@ -93,7 +87,7 @@ def run(
         extra["execution.state-recovery.claim-mode"] = claim_mode
     if replay is None:
         return launch(program, cluster, yarn, extra)
-    from flowyarn.cli.failed_jobs import folder_of
+    from flowyarn.tools.debug.failed_jobs import folder_of
 
     with tempfile.TemporaryDirectory(prefix="flowyarn-replay-") as temporary:
         folder = folder_of(replay, cluster, yarn, Path(temporary))

@@ -4,15 +4,9 @@ from __future__ import annotations
 
 import click
 
-from flowyarn.cli.options import (
-    DETACHED,
-    ClusterOptions,
-    FlowCommand,
-    ProgramOptions,
-    cluster_options,
-    program_options,
-)
-from flowyarn.cli.yarn_options import YarnOptions, run_options
+from flowyarn.cli.options import FlowCommand, cluster_options, program_options
+from flowyarn.cli.yarn_options import run_options
+from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, YarnOptions
 
 
 @click.command(
@@ -34,6 +28,6 @@ def run_application(
     PROGRAM is a .py file, a folder or .zip of a package, or a wheel; local:///path/job.py is there
     already. The target is "yarn-application" (the default) or "kubernetes-application".
     """
-    from flowyarn.cli.launch import launch
+    from flowyarn.tools.launch import launch
 
     return launch(program, cluster, yarn, DETACHED if detached else {}, application=True)

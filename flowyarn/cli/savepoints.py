@@ -6,16 +6,16 @@ import click
 
 from flowyarn.cli.completion import job_argument
 from flowyarn.cli.options import (
-    ClusterOptions,
     FlowCommand,
     cluster_options,
     folder_and_job,
     json_option,
     optional_folder,
 )
-from flowyarn.cli.targets import cluster_client, whole_id
-from flowyarn.cli.yarn_options import YarnOptions, application_options
+from flowyarn.cli.yarn_options import application_options
 from flowyarn.errors import UsageError
+from flowyarn.tools.options import ClusterOptions, YarnOptions
+from flowyarn.tools.targets import cluster_client, whole_id
 
 _RESUME = "You can resume your program from this {} with the run command."
 
@@ -86,7 +86,7 @@ def savepoint(
     if as_json or (operator, state, output) != (None, None, None):
         raise UsageError("--json, --operator, --state and -o are for `flow savepoint inspect PATH`")
     from flowyarn.client.operations import begin, carry_out
-    from flowyarn.connectors.files.filesystems import absolute
+    from flowyarn.io.filesystems import absolute
 
     if disposed is not None:
         client = cluster_client(cluster, yarn)

@@ -6,7 +6,8 @@ from functools import partial
 
 import click
 
-from flowyarn.cli.options import ClusterOptions, FlowCommand, where_options
+from flowyarn.cli.options import FlowCommand, where_options
+from flowyarn.tools.options import ClusterOptions
 
 
 @click.command(
@@ -51,9 +52,9 @@ def sql(
     cluster: ClusterOptions,
 ) -> int:
     """Executes SQL: queries, INSERTs, and what they need."""
-    from flowyarn.cli.sql_shell import Shell
-    from flowyarn.cli.targets import LOCAL, cluster_client, find_target
     from flowyarn.datastream.context import ContextEnvironment, set_context
+    from flowyarn.tools.sql.shell import Shell
+    from flowyarn.tools.targets import LOCAL, cluster_client, find_target
 
     where = find_target(cluster)
     context = ContextEnvironment(

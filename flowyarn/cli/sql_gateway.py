@@ -5,8 +5,9 @@ from __future__ import annotations
 import click
 
 from flowyarn.cli.history_server import ACTIONS, act
-from flowyarn.cli.options import ClusterOptions, FlowCommand, where_options
+from flowyarn.cli.options import FlowCommand, where_options
 from flowyarn.errors import UsageError
+from flowyarn.tools.options import ClusterOptions
 
 #: Options by which the cluster of a gateway is found.
 _ADDRESS = ("execution.target", "rest.address", "rest.port", "yarn.application.id")
@@ -29,7 +30,7 @@ def sql_gateway(action: str, cluster: ClusterOptions) -> None:
         click.echo(token_of(load_configuration(cluster.config_dir, properties)))
         return
     if action != "stop":
-        from flowyarn.cli.targets import KUBERNETES_SESSION, REMOTE, YARN_SESSION, find_target
+        from flowyarn.tools.targets import KUBERNETES_SESSION, REMOTE, YARN_SESSION, find_target
 
         where = find_target(cluster)
         if where.name not in (REMOTE, YARN_SESSION, KUBERNETES_SESSION):

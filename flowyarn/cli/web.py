@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import click
 
-from flowyarn.cli.options import ClusterOptions, FlowCommand, cluster_options
-from flowyarn.cli.targets import cluster_client
-from flowyarn.cli.yarn_options import YarnOptions, application_options
+from flowyarn.cli.options import FlowCommand, cluster_options
+from flowyarn.cli.yarn_options import application_options
+from flowyarn.tools.options import ClusterOptions, YarnOptions
+from flowyarn.tools.targets import cluster_client
 
 
 @click.command("web", cls=FlowCommand)

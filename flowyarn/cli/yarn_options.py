@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 import click
 
-from flowyarn.cli.options import DETACHED, parse_properties
+from flowyarn.cli.options import parse_properties
 from flowyarn.errors import UsageError
+from flowyarn.tools.options import DETACHED, YarnOptions
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -42,35 +42,6 @@ _KEYS = {
     "nodelabel": "yarn.application.node-label",
     "applicationtype": "yarn.application.type",
 }
-
-
-@dataclass(frozen=True, kw_only=True)
-class YarnOptions:
-    """What a command line says about YARN.
-
-    Attributes:
-        properties: configuration keys that its options stand for.
-        containers: of -n.
-        application_id: of -id or -yid.
-        query: of -q or -yq.
-        given: the options about a new cluster that were given, for messages.
-    """
-
-    properties: Mapping[str, str] = field(default_factory=dict)
-    containers: int | None = None
-    application_id: str | None = None
-    query: bool = False
-    given: tuple[str, ...] = ()
-
-    def minimum_slots(self, configuration: Mapping[str, str]) -> dict[str, str]:
-        """What -n stands for, once it is known how many slots a TaskManager has."""
-        if self.containers is None:
-            return {}
-        from flowyarn.common.configuration import Configuration
-        from flowyarn.config import options
-
-        slots = Configuration(configuration).get(options.TASK_SLOTS)
-        return {options.SLOTS_MIN.key: str(self.containers * slots)}
 
 
 def session_options(function: F) -> F:

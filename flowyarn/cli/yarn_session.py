@@ -11,12 +11,13 @@ import click
 
 from flowyarn.cli.main import run_command
 from flowyarn.cli.options import FlowCommand, configuration_options
-from flowyarn.cli.yarn_options import YarnOptions, session_options
+from flowyarn.cli.yarn_options import session_options
 from flowyarn.errors import UsageError
+from flowyarn.tools.options import YarnOptions
 
 if TYPE_CHECKING:
     from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
-    from flowyarn.hadoop.application_folder import JobManagerAddress
+    from flowyarn.hadoop.application_directory import JobManagerAddress
 
 
 @click.command(
@@ -59,7 +60,7 @@ def cli(
 
 
 def _deploy(values: Mapping[str, str], properties: Mapping[str, str], detached: bool) -> int:
-    from flowyarn.deployment.interrupts import interruptible
+    from flowyarn.deployment.program.interrupts import interruptible
     from flowyarn.deployment.yarn.cluster_descriptor import (
         SESSION,
         Payload,
@@ -90,7 +91,7 @@ def _deploy(values: Mapping[str, str], properties: Mapping[str, str], detached: 
 
 def _attach(values: Mapping[str, str], application_id: str, detached: bool) -> int:
     from flowyarn.common.configuration import Configuration
-    from flowyarn.deployment.wait_line import WaitLine
+    from flowyarn.deployment.status_line import WaitLine
     from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
     from flowyarn.deployment.yarn.properties_file import forget, properties_file
     from flowyarn.deployment.yarn.session import attend

@@ -16,7 +16,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import FlowyarnError
 from flowyarn.system.addresses import is_loopback
-from flowyarn.system.run_folder import socket_path
+from flowyarn.system.run_directory import socket_path
 from flowyarn_engine.rpc.zookeeper import find_leader, is_elected
 
 

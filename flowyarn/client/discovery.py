@@ -1,7 +1,7 @@
 """Finds the standalone cluster that this user runs on this machine.
 
 Each JobManager that `flow cluster` starts leaves a file `flowyarn-<pid>-standalone.json`
-in the installation's run folder (`system/run_folder.py`) while it runs.
+in the installation's run folder (`system/run_directory.py`) while it runs.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from flowyarn.system.run_folder import ADDRESS_FILES, installation_folder
+from flowyarn.system.run_directory import ADDRESS_FILES, installation_folder
 
 _JOB_MANAGER = b"flowyarn_engine.entrypoint.job_manager"
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from flowyarn.client.rest_client import RestClient
 from flowyarn.errors import ClusterError, UsageError
-from flowyarn.system.run_folder import failed_calls_folder
+from flowyarn.system.run_directory import failed_calls_folder
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
 

@@ -8,12 +8,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from flowyarn.client.import_hooks import program_travels_by_value_if_hooked
-from flowyarn.client.packaging import package_cached_files, package_pipeline
+from flowyarn.client.packaging.import_hooks import program_travels_by_value_if_hooked
+from flowyarn.client.packaging.package import package_cached_files, package_pipeline
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.connectors.files.filesystems import absolute
 from flowyarn.errors import ConfigurationError
+from flowyarn.io.filesystems import absolute
 from flowyarn.system.cloudpickle_io import dumps
 from flowyarn.system.ids import ID_HEX_DIGITS, random_id
 from flowyarn.system.process_settings import ProcessSettings
@@ -23,7 +23,7 @@ from flowyarn_engine.graph.job_file import is_query
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
 if TYPE_CHECKING:
-    from flowyarn.client.file_store import FileStore
+    from flowyarn.client.packaging.file_store import FileStore
     from flowyarn.datastream.executor import Pipeline
     from flowyarn_engine.graph import BuiltJob
     from flowyarn_engine.graph.job_graph_pb2 import JobGraph
@@ -91,7 +91,7 @@ def build_job(pipeline: Pipeline, *, embedded: bool, store: FileStore | None = N
     built.graph.owner = user_name()
     _name_checkpoints(built.graph)
     if folder := Configuration(dict(built.graph.configuration)).get(options.PUT_ASIDE_RECORDS):
-        from flowyarn.client.aside_again import add_calls
+        from flowyarn.client.dead_letter_replay import add_calls
 
         add_calls(built, Path(folder))
     _check_time_order(built.graph)

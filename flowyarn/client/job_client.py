@@ -16,7 +16,6 @@ from flowyarn.common.job_client import JobClient, JobProgress, Restart, VertexPr
 from flowyarn.common.job_execution_result import JobExecutionResult
 from flowyarn.common.job_id import JobID
 from flowyarn.common.job_status import JobStatus
-from flowyarn.connectors.files.filesystems import absolute
 from flowyarn.errors import (
     ClusterUnreachableError,
     FlowyarnError,
@@ -24,6 +23,7 @@ from flowyarn.errors import (
     JobFailedError,
     JobSuspendedError,
 )
+from flowyarn.io.filesystems import absolute
 
 T = TypeVar("T")
 

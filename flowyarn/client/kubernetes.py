@@ -17,7 +17,7 @@ from flowyarn.client.rest_client import RestClient
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterError, ClusterUnreachableError, ConfigurationError
-from flowyarn.hadoop.application_folder import SECRET_FILE
+from flowyarn.hadoop.application_directory import SECRET_FILE
 from flowyarn.kubernetes.api import KubernetesApi
 from flowyarn.kubernetes.layout import OWNER_PORT, REST_PORT, options_of, selector_of
 from flowyarn.kubernetes.pods import end_reason, is_ready, waiting_reason

@@ -1,8 +1,9 @@
 """The user's program: found, checked, and started in a child process.
 
-`flow run` never runs user code in its own interpreter: the child (`flowyarn.deployment.driver`)
-has the job's environment, and nothing that the program does can harm the command. The child is
-told what to run by FLOWYARN_PROGRAM, and how by FLOWYARN_CONTEXT.
+`flow run` never runs user code in its own interpreter: the child
+(`flowyarn.deployment.program.driver`) has the job's environment, and nothing that the program does
+can harm the command. The child is told what to run by FLOWYARN_PROGRAM, and how by
+FLOWYARN_CONTEXT.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from flowyarn.errors import ProgramError, UsageError
 PROGRAM_VARIABLE = "FLOWYARN_PROGRAM"
 #: The environment variable with the process id of the command that has started the child.
 PARENT_VARIABLE = "FLOWYARN_PARENT"
-DRIVER_MODULE = "flowyarn.deployment.driver"
+DRIVER_MODULE = "flowyarn.deployment.program.driver"
 
 #: SIGCHLD may arrive before it is waited for, so the child is also checked at this interval (s).
 CHILD_POLL_S = 1.0

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Generic, TypeVar, cast
 
+from flowyarn.common import units
 from flowyarn.common.time import Duration
-from flowyarn.config import units
 from flowyarn.errors import ConfigurationError
 
 __all__ = ["ConfigOption", "ConfigOptions"]

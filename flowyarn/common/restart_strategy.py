@@ -175,7 +175,7 @@ def restart_strategy_of(configuration: Configuration) -> RestartStrategyConfigur
     strategy = configuration.get_string("restart-strategy.type", None)
 
     def millis(key: str, default: int) -> int:
-        from flowyarn.config.units import parse_duration
+        from flowyarn.common.units import parse_duration
 
         text = configuration.get_string(f"restart-strategy.{key}", None)
         return default if text is None else parse_duration(text).to_millis()

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
+from flowyarn.common.java_format import to_java_string
 from flowyarn.common.typeinfo import TypeInformation, Types
-from flowyarn.records.java_format import to_java_string
 
 if TYPE_CHECKING:
     import pyarrow as pa

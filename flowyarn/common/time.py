@@ -3,8 +3,15 @@
 from __future__ import annotations
 
 from functools import total_ordering
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    pass
 
 __all__ = ["Duration", "Instant", "Time"]
+
+#: The timestamp of a record without one (Flink's Long.MIN_VALUE).
+NO_TIMESTAMP: Final = -(2**63)
 
 _NANOS_PER_MILLI = 1_000_000
 _NANOS_PER_SECOND = 1_000_000_000

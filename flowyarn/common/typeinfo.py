@@ -2,7 +2,7 @@
 
 A type information is a frozen description; what follows from it - checking and narrowing
 (`records/conversion.py`), Arrow columns (`records/arrow.py`), printing as Java does
-(`records/java_format.py`) - lives elsewhere and finds its way by these classes.
+(`common/java_format.py`) - lives elsewhere and finds its way by these classes.
 """
 
 from __future__ import annotations

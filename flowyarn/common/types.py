@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.records.compiled import kernel
+from flowyarn.native.compiled import kernel
 
 __all__ = ["Row", "RowKind"]
 
@@ -31,7 +31,7 @@ _INSERT = RowKind.INSERT
 if TYPE_CHECKING or kernel is None:
 
     class RowFields:
-        """What a `Row` is beneath its methods; `records/kernel.pyx` has the same, compiled."""
+        """What a `Row` is beneath its methods; `native/kernel.pyx` has the same, compiled."""
 
         __slots__ = ("_fields", "_row_kind", "_values")
 

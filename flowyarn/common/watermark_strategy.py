@@ -11,11 +11,13 @@ from abc import ABC, abstractmethod
 from array import array
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
-from flowyarn.common.time import Duration
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
-from flowyarn.records.fields import getter, taken_time
+from flowyarn.common.fields import getter, taken_time
+from flowyarn.common.time import NO_TIMESTAMP, Duration
+
+if TYPE_CHECKING:
+    from flowyarn.records.batch import RecordBatch
 
 __all__ = [
     "AssignerWithPeriodicWatermarksWrapper",

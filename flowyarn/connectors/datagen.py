@@ -14,8 +14,8 @@ from typing import Any, Final
 from flowyarn.common.time import Instant
 from flowyarn.common.typeinfo import Types
 from flowyarn.common.types import Row
+from flowyarn.common.units import parse_duration
 from flowyarn.common.watermark_strategy import WatermarkStrategy
-from flowyarn.config.units import parse_duration
 from flowyarn.datastream import DataStream, StreamExecutionEnvironment
 from flowyarn.datastream.checkpointed import (
     CheckpointedFunction,
@@ -25,11 +25,10 @@ from flowyarn.datastream.checkpointed import (
 from flowyarn.datastream.functions import RichParallelSourceFunction, SourceFunction
 from flowyarn.datastream.state import ListStateDescriptor
 from flowyarn.errors import ConfigurationError
-from flowyarn.records.data_types import DataType
+from flowyarn.records.data_types import EXACT, DataType
 from flowyarn.system.clock import SystemClock
 from flowyarn.table.connectors.base import OF_ALL, Connector
-from flowyarn.table.functions.operators import EXACT
-from flowyarn.table.plan.type_rules import BYTES, TEXTS, TIMESTAMPS
+from flowyarn.table.functions.type_rules import BYTES, TEXTS, TIMESTAMPS
 from flowyarn.table.table_descriptor import TableDescriptor
 
 ROWS_PER_SECOND: Final = 10_000

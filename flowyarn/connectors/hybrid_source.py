@@ -13,7 +13,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from flowyarn.connectors.base import (
+from flowyarn.errors import ConfigurationError
+from flowyarn.io.base import (
     Boundedness,
     InputStatus,
     Source,
@@ -23,7 +24,6 @@ from flowyarn.connectors.base import (
     SplitEnumerator,
     SplitEnumeratorContext,
 )
-from flowyarn.errors import ConfigurationError
 
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation

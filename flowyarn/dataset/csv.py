@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from flowyarn.common.typeinfo import TypeInformation, Types
-from flowyarn.connectors.files.source import FileSource
 from flowyarn.datastream.operator_specs import ProjectSpec
 from flowyarn.datastream.output_types import OutputType
 from flowyarn.datastream.stream import DataStream
 from flowyarn.datastream.stream_execution_environment import StreamExecutionEnvironment
 from flowyarn.datastream.utils import ArgumentTypeError
-from flowyarn.formats.csv import CsvReaderFormat, CsvSchema
+from flowyarn.formats.csv.format import CsvReaderFormat, CsvSchema
+from flowyarn.io.file_source import FileSource
 
 
 def read_csv(

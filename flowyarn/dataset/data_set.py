@@ -165,7 +165,7 @@ class DataSet:
         self._print(sys.stderr)
 
     def _print(self, out: Any) -> None:
-        from flowyarn.connectors.files.text_sinks import strings_of
+        from flowyarn.io.text_sinks import strings_of
 
         for line in strings_of(self.stream._transformation.output_type)(self.collect()):
             print(line, file=out)
@@ -186,7 +186,7 @@ class DataSet:
 
     def output(self, sink: Any) -> DataStreamSink:
         """Write to any Sink, or SinkFunction; done by `execute()`."""
-        from flowyarn.connectors.base import Sink
+        from flowyarn.io.base import Sink
 
         return self.stream.sink_to(sink) if isinstance(sink, Sink) else self.stream.add_sink(sink)
 

@@ -11,11 +11,11 @@ from flowyarn.datastream.stream_execution_environment import StreamExecutionEnvi
 
 if TYPE_CHECKING:
     from flowyarn.common.configuration import Configuration
-    from flowyarn.common.execution_config import ExecutionConfig
     from flowyarn.common.job_client import JobClient
     from flowyarn.common.job_execution_result import JobExecutionResult
     from flowyarn.common.typeinfo import TypeInformation
-    from flowyarn.connectors.base import Source
+    from flowyarn.config.execution_config import ExecutionConfig
+    from flowyarn.io.base import Source
 
 #: The name of jobs to which the program gives none.
 DEFAULT_JOB_NAME = "Flink Batch Job"

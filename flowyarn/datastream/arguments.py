@@ -8,13 +8,13 @@ from itertools import pairwise
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final
 
+from flowyarn.common.fields import has_field, taken_field
 from flowyarn.datastream import operator_specs as specs
 from flowyarn.datastream.functions import Function, KeySelector
-from flowyarn.datastream.java_habits import check_parameters
+from flowyarn.datastream.java_api_hints import check_parameters
 from flowyarn.datastream.transformations import FieldKey, FieldSelector, KeySpec
 from flowyarn.datastream.utils import ArgumentTypeError, ArgumentValueError
 from flowyarn.errors import ProgramError
-from flowyarn.records.fields import has_field, taken_field
 
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation

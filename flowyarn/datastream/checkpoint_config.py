@@ -6,8 +6,8 @@ from enum import Enum
 from typing import TYPE_CHECKING
 
 from flowyarn.common.time import Duration
+from flowyarn.common.units import parse_duration
 from flowyarn.config import options
-from flowyarn.config.units import parse_duration
 from flowyarn.datastream.checkpoint_storage import CheckpointStorage, FileSystemCheckpointStorage
 from flowyarn.datastream.checkpointing_mode import CheckpointingMode
 from flowyarn.datastream.externalized_checkpoint_retention import ExternalizedCheckpointRetention

@@ -10,7 +10,7 @@ from flowyarn.datastream.connected_streams import (
 )
 from flowyarn.datastream.joined_streams import CoGroupedStreams, JoinedStreams
 from flowyarn.datastream.keyed_stream import IntervalJoin, KeyedStream
-from flowyarn.datastream.names import all_names
+from flowyarn.datastream.pyflink_exports import all_names
 from flowyarn.datastream.split_stream import SplitStream
 from flowyarn.datastream.stream import (
     CachedDataStream,

@@ -22,8 +22,8 @@ from flowyarn.errors import ProgramError, check_argument
 
 if TYPE_CHECKING:
     from flowyarn.common.configuration import Configuration
-    from flowyarn.common.execution_config import ExecutionConfig
     from flowyarn.common.restart_strategy import RestartStrategyConfiguration
+    from flowyarn.config.execution_config import ExecutionConfig
     from flowyarn.datastream.checkpoint_config import CheckpointConfig
     from flowyarn.datastream.slot_sharing_group import SlotSharingGroup
     from flowyarn.datastream.state_backend import StateBackend
@@ -55,7 +55,7 @@ class EnvironmentSettings:
 
     def get_config(self) -> ExecutionConfig:
         """The settings that functions can see; changes to it change the environment."""
-        from flowyarn.common.execution_config import ExecutionConfig
+        from flowyarn.config.execution_config import ExecutionConfig
 
         return ExecutionConfig(self._configuration)
 

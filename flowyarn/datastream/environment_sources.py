@@ -19,9 +19,9 @@ from flowyarn.errors import TypeMismatchError
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation
     from flowyarn.common.watermark_strategy import WatermarkStrategy
-    from flowyarn.connectors.base import Source
     from flowyarn.datastream.stream import DataStreamSource, T
     from flowyarn.datastream.stream_execution_environment import StreamExecutionEnvironment
+    from flowyarn.io.base import Source
 
 
 class EnvironmentSources:
@@ -47,7 +47,7 @@ class EnvironmentSources:
         Raises:
             TypeMismatchError: an element is not of that type; it names its position.
         """
-        from flowyarn.connectors.collection import CollectionSource
+        from flowyarn.io.collection import CollectionSource
 
         elements = list(collection)
         declared = declared_type(type_info)
@@ -68,7 +68,7 @@ class EnvironmentSources:
 
     def from_sequence(self, start: int, end: int) -> DataStreamSource:
         """The numbers from `start` to `end`, both included; several instances share them."""
-        from flowyarn.connectors.number_seq import NumberSequenceSource
+        from flowyarn.io.number_seq import NumberSequenceSource
 
         source = NumberSequenceSource(start, end)
         output = OutputType(source.get_produced_type(), False)
@@ -93,7 +93,7 @@ class EnvironmentSources:
             source_name: for plans, metrics and logs.
             type_info: their type, where the source does not know it.
         """
-        from flowyarn.connectors.base import Source
+        from flowyarn.io.base import Source
 
         if not isinstance(source, Source):
             raise ArgumentTypeError(
@@ -137,7 +137,7 @@ class EnvironmentSources:
         Raises:
             InputError: there is no such file.
         """
-        from flowyarn.connectors.files.source import FileSource, StreamFormat
+        from flowyarn.io.file_source import FileSource, StreamFormat
 
         line_format = StreamFormat.text_line_format(charset_name)
         source = FileSource.for_record_stream_format(line_format, file_path).build()
@@ -154,7 +154,7 @@ class EnvironmentSources:
             delimiter: what stands between two records.
             max_retry: for how many seconds to try again when the connection breaks; -1: for ever.
         """
-        from flowyarn.connectors.sockets.source import SocketTextStreamFunction
+        from flowyarn.datastream.socket_source import SocketTextStreamFunction
 
         function = SocketTextStreamFunction(hostname, port, delimiter, max_retry)
         return self.add_source(function, "Socket Stream")

@@ -23,8 +23,7 @@ from flowyarn.datastream.checkpointed import (
     FunctionInitializationContext,
     FunctionSnapshotContext,
 )
-from flowyarn.datastream.java_habits import OF_CONTEXTS, OF_WINDOWS, explain
-from flowyarn.datastream.names import all_names
+from flowyarn.datastream.java_api_hints import OF_CONTEXTS, OF_WINDOWS, explain
 from flowyarn.datastream.process_functions import (
     BaseBroadcastProcessFunction,
     BroadcastProcessFunction,
@@ -36,6 +35,7 @@ from flowyarn.datastream.process_functions import (
     ProcessFunction,
     RichFunction,
 )
+from flowyarn.datastream.pyflink_exports import all_names
 from flowyarn.datastream.runtime_context import KeyedStateStore, RuntimeContext
 from flowyarn.datastream.source_functions import (
     ParallelSourceFunction,

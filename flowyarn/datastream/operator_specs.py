@@ -84,7 +84,7 @@ class CalcSpec(OperatorSpec, frozen=True, kw_only=True):
     """A filter and a projection that a query describes.
 
     Attributes:
-        calculation: `flowyarn.table.evaluation.Calculation`.
+        calculation: `flowyarn.table.runtime.evaluation.Calculation`.
         time_field: the column of the rows made that is their event time, a time without zone, and
             becomes their timestamp; None: they keep those they have.
     """
@@ -97,7 +97,7 @@ class CombineSpec(OperatorSpec, frozen=True, kw_only=True):
     """Makes one record of many with the same key, before they travel; only of columns.
 
     Attributes:
-        combination: `flowyarn.table.operators.combination.Combination`.
+        combination: `flowyarn.table.runtime.vectorized.local_aggregate.Combination`.
     """
 
     combination: Any
@@ -107,7 +107,7 @@ class WindowTablesSpec(OperatorSpec, frozen=True, kw_only=True):
     """Keeps what a query has of each window by key, and gives the results of all keys together.
 
     Attributes:
-        function: `flowyarn.table.operators.windows.OfWindows`.
+        function: `flowyarn.table.runtime.operators.windows.OfWindows`.
     """
 
     function: Any
@@ -188,8 +188,8 @@ class KeyedProcessSpec(OperatorSpec, frozen=True, kw_only=True):
 
     Attributes:
         function: the function.
-        by_batch: it is a query's (`flowyarn.table.operators.aggregation.GroupAggregation`), and may
-            tell the changes of a batch together.
+        by_batch: it is a query's (`flowyarn.table.runtime.operators.aggregation.GroupAggregation`),
+            and may tell the changes of a batch together.
     """
 
     function: Any
@@ -341,7 +341,7 @@ class Conversion(Enum):
 class FunctionFacts(Struct, frozen=True, kw_only=True):
     """What is known of the functions of a step; where nothing is, they are taken to do anything.
 
-    `flowyarn_engine.functions.facts` finds it out when the job's graph is made.
+    `flowyarn_engine.functions.properties` finds it out when the job's graph is made.
 
     Attributes:
         only_reads: none changes or keeps a record that it is given, but in state.

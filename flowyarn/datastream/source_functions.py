@@ -14,7 +14,7 @@ from flowyarn.datastream.process_functions import Function, RichFunction
 from flowyarn.util.java_names import no_jvm
 
 if TYPE_CHECKING:
-    from flowyarn.connectors.base import Source
+    from flowyarn.io.base import Source
 
 
 class _NoJavaClass(Function):

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from flowyarn.common.typeinfo import ListTypeInfo, MapTypeInfo, RowTypeInfo, TypeInformation
 from flowyarn.datastream.functions import AggregateFunction, ReduceFunction, ReduceFunctionWrapper
-from flowyarn.datastream.names import all_names
+from flowyarn.datastream.pyflink_exports import all_names
 from flowyarn.datastream.state_ttl import StateTtlConfig
 from flowyarn.datastream.utils import ArgumentTypeError
 

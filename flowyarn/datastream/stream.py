@@ -21,7 +21,7 @@ from flowyarn.datastream.functions import (
     ProcessFunction,
     SinkFunction,
 )
-from flowyarn.datastream.java_habits import check_functions
+from flowyarn.datastream.java_api_hints import check_functions
 from flowyarn.datastream.output_tag import OutputTag
 from flowyarn.datastream.output_types import UNKNOWN, OutputType, declared_type, output_type_of
 from flowyarn.datastream.stream_settings import StreamSettings
@@ -42,10 +42,9 @@ from flowyarn.errors import ProgramError
 if TYPE_CHECKING:
     import typing_extensions
 
-    from flowyarn.common.execution_config import ExecutionConfig
     from flowyarn.common.typeinfo import TypeInformation
     from flowyarn.common.watermark_strategy import WatermarkStrategy
-    from flowyarn.connectors.base import Sink
+    from flowyarn.config.execution_config import ExecutionConfig
     from flowyarn.datastream.closeable_iterator import CloseableIterator
     from flowyarn.datastream.connected_streams import (
         BroadcastConnectedStream,
@@ -59,6 +58,7 @@ if TYPE_CHECKING:
     from flowyarn.datastream.stream_execution_environment import StreamExecutionEnvironment
     from flowyarn.datastream.window import WindowAssigner
     from flowyarn.datastream.windowed_stream import AllWindowedStream
+    from flowyarn.io.base import Sink
 
 
 if TYPE_CHECKING:  # the plain type `DataStream` means a stream of any records
@@ -441,7 +441,7 @@ class DataStream(StreamSettings, Generic[T]):
 
     def add_sink(self, sink_func: SinkFunction | Callable[[Any], Any] | Sink) -> DataStreamSink:
         """End the stream in a SinkFunction, a callable that takes a record, or a Sink."""
-        from flowyarn.connectors.base import Sink
+        from flowyarn.io.base import Sink
 
         if isinstance(sink_func, Sink):
             return self.sink_to(sink_func)
@@ -450,8 +450,8 @@ class DataStream(StreamSettings, Generic[T]):
 
     def sink_to(self, sink: Sink) -> DataStreamSink:
         """End the stream in a Sink."""
-        from flowyarn.connectors.base import Sink
-        from flowyarn.connectors.discard import DiscardingSink
+        from flowyarn.io.base import Sink
+        from flowyarn.io.discard import DiscardingSink
 
         if not isinstance(sink, Sink):
             raise ArgumentTypeError(
@@ -479,7 +479,7 @@ class DataStream(StreamSettings, Generic[T]):
 
         One instance writes the file `path`, several write files 1, 2 ... in a folder of that name.
         """
-        from flowyarn.connectors.files.text_sinks import TextFileSink
+        from flowyarn.io.text_sinks import TextFileSink
 
         return self._sink("Text File", specs.SinkSpec(sink=TextFileSink(path, overwrite)))
 
@@ -491,7 +491,7 @@ class DataStream(StreamSettings, Generic[T]):
         field_delimiter: str = ",",
     ) -> DataStreamSink:
         """Write each tuple or Row as a line of fields."""
-        from flowyarn.connectors.files.text_sinks import CsvFileSink
+        from flowyarn.io.text_sinks import CsvFileSink
 
         sink = CsvFileSink(path, overwrite, row_delimiter, field_delimiter)
         return self._sink("CSV File", specs.SinkSpec(sink=sink))

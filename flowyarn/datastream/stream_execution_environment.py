@@ -13,7 +13,7 @@ from flowyarn.datastream.context import ContextEnvironment, get_context
 from flowyarn.datastream.environment_settings import TIME_CHARACTERISTIC, EnvironmentSettings
 from flowyarn.datastream.environment_sources import EnvironmentSources
 from flowyarn.datastream.executor import CachedFile, Pipeline, find_executor
-from flowyarn.datastream.names import all_names
+from flowyarn.datastream.pyflink_exports import all_names
 from flowyarn.datastream.stream_settings import check_parallelism
 from flowyarn.datastream.transformations import (
     OperatorTransformation,

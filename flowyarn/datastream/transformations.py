@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct, field
 
-from flowyarn.connectors.base import Boundedness
+from flowyarn.common.fields import getter
 from flowyarn.datastream.operator_specs import LegacySourceSpec, OperatorSpec, SourceSpec
-from flowyarn.records.fields import getter
+from flowyarn.io.base import Boundedness
 
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation

@@ -9,7 +9,7 @@ from flowyarn.datastream.evictor import (
     TimeEvictor,
     TimestampedValue,
 )
-from flowyarn.datastream.names import all_names
+from flowyarn.datastream.pyflink_exports import all_names
 from flowyarn.datastream.trigger import (
     ContinuousEventTimeTrigger,
     ContinuousProcessingTimeTrigger,

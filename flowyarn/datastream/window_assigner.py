@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Iterable
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import Types
 from flowyarn.datastream.state import ValueStateDescriptor
 from flowyarn.datastream.trigger import (
@@ -28,7 +29,6 @@ from flowyarn.datastream.windows import (
     Window,
 )
 from flowyarn.errors import ProgramError
-from flowyarn.records.batch import NO_TIMESTAMP
 from flowyarn.system.text import short
 
 if TYPE_CHECKING:

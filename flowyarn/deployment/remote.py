@@ -13,7 +13,7 @@ from flowyarn.system.uncaught import show_errors_of_ours
 from flowyarn_engine.graph import build_stream_graph
 
 if TYPE_CHECKING:
-    from flowyarn.client.file_store import FileStore
+    from flowyarn.client.packaging.file_store import FileStore
     from flowyarn.common.job_client import JobClient
     from flowyarn.datastream.executor import Pipeline
 

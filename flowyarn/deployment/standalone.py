@@ -4,7 +4,7 @@ Names, files and habits are those of Flink's scripts. These variables say where 
 
     FLOW_CONF_DIR      the configuration, with the files `masters` and `workers`
     FLOW_LOG_DIR       $FLOW_HOME/log, or ~/.flowyarn/log
-    FLOW_PID_DIR       see `system/run_folder.py`
+    FLOW_PID_DIR       see `system/run_directory.py`
     FLOW_JOBS_DIR      ~/.flowyarn/jobs; empty: a JobManager that is started again knows no jobs
     FLOW_IDENT_STRING  the user's name
     FLOW_SSH_OPTS      options of ssh, by which other hosts are reached
@@ -30,7 +30,7 @@ from typing import Final
 
 from flowyarn.config.file import find_config_dir
 from flowyarn.errors import ClusterError
-from flowyarn.system.run_folder import installation_folder
+from flowyarn.system.run_directory import installation_folder
 from flowyarn.system.user import user_name
 
 #: How long a process may take to start, and to stop before it is killed (s).
@@ -57,7 +57,7 @@ class Daemons:
         "jobmanager": ("standalonesession", "flowyarn_engine.entrypoint.job_manager"),
         "taskmanager": ("taskexecutor", "flowyarn_engine.entrypoint.task_manager"),
         "historyserver": ("historyserver", "flowyarn_engine.entrypoint.history_server"),
-        "sqlgateway": ("sqlgateway", "flowyarn.deployment.sql_gateway.server"),
+        "sqlgateway": ("sqlgateway", "flowyarn.tools.sql.gateway.server"),
     }
 
     def __init__(self, name: str, tell: Tell = print) -> None:

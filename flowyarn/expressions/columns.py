@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 
     Array = npt.NDArray[Any]
 
-from flowyarn.expressions.texts import METHODS, parsed, text_of
+from flowyarn.expressions.strings import METHODS, parsed, text_of
 from flowyarn.expressions.values import (
     EXACT,
     LONG,

@@ -10,7 +10,7 @@ from __future__ import annotations
 from types import FunctionType, MethodType
 from typing import Any, Final
 
-from flowyarn.expressions.of_function import NoExpression, expression_of
+from flowyarn.expressions.from_function import NoExpression, expression_of
 from flowyarn.expressions.tree import (
     Argument,
     Binary,

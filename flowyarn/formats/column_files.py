@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 from flowyarn.common.serialization import BulkWriter, RowDataBulkWriterFactory
 from flowyarn.common.typeinfo import BasicType, BasicTypeInfo, RowTypeInfo, TypeInformation
-from flowyarn.connectors.base import SourceReaderContext
-from flowyarn.connectors.files.filesystems import is_local, local_path, open_input, reading
-from flowyarn.connectors.files.formats import FileSplit, FileSplitReader
-from flowyarn.connectors.files.source import BulkFormat
-from flowyarn.connectors.source_reader import Block
 from flowyarn.errors import InputError, TypeMismatchError
-from flowyarn.formats.csv_schema import type_info_of
+from flowyarn.formats.csv.schema import type_info_of
+from flowyarn.io.base import SourceReaderContext
+from flowyarn.io.file_format import FileSplit, FileSplitReader
+from flowyarn.io.file_source import BulkFormat
+from flowyarn.io.filesystems import is_local, local_path, open_input, reading
+from flowyarn.io.source_reader import Block
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.conversion import check_readable
 from flowyarn.system.text import short

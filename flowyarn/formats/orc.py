@@ -9,9 +9,6 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 from flowyarn.common.serialization import BulkWriterFactory
 from flowyarn.common.typeinfo import RowTypeInfo
-from flowyarn.connectors.base import SourceReaderContext
-from flowyarn.connectors.files.formats import FileSplit
-from flowyarn.connectors.source_reader import SplitReader
 from flowyarn.errors import ConfigurationError
 from flowyarn.formats.column_files import (
     ColumnarRowFormat,
@@ -19,6 +16,9 @@ from flowyarn.formats.column_files import (
     ColumnFileWriter,
     ColumnFileWriterFactory,
 )
+from flowyarn.io.base import SourceReaderContext
+from flowyarn.io.file_format import FileSplit
+from flowyarn.io.source_reader import SplitReader
 
 if TYPE_CHECKING:
     import pyarrow as pa

@@ -7,10 +7,6 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 from flowyarn.common.serialization import BulkWriterFactory
 from flowyarn.common.typeinfo import RowTypeInfo
-from flowyarn.connectors.base import SourceReaderContext
-from flowyarn.connectors.files.formats import FileSplit
-from flowyarn.connectors.files.source import StreamFormat
-from flowyarn.connectors.source_reader import SplitReader
 from flowyarn.errors import ConfigurationError
 from flowyarn.formats.column_files import (
     ROW_GROUP_ROWS,
@@ -19,11 +15,15 @@ from flowyarn.formats.column_files import (
     ColumnFileWriter,
     ColumnFileWriterFactory,
 )
+from flowyarn.io.base import SourceReaderContext
+from flowyarn.io.file_format import FileSplit
+from flowyarn.io.file_source import StreamFormat
+from flowyarn.io.source_reader import SplitReader
 
 if TYPE_CHECKING:
     import pyarrow as pa
 
-    from flowyarn.formats.avro_schema import AvroSchema
+    from flowyarn.formats.avro.schema import AvroSchema
     from flowyarn.records.data_types import RowType
 
 __all__ = [
@@ -173,7 +173,7 @@ class AvroParquetReaders:
     @staticmethod
     def for_generic_record(schema: AvroSchema) -> StreamFormat:
         """For `FileSource.for_record_stream_format`."""
-        from flowyarn.formats.avro_parquet import AvroParquetFormat
+        from flowyarn.formats.avro.parquet import AvroParquetFormat
 
         return AvroParquetFormat(schema)
 
@@ -184,6 +184,6 @@ class AvroParquetWriters:
     @staticmethod
     def for_generic_record(schema: AvroSchema) -> BulkWriterFactory:
         """For `FileSink.for_bulk_format`."""
-        from flowyarn.formats.avro_parquet import AvroParquetWriterFactory
+        from flowyarn.formats.avro.parquet import AvroParquetWriterFactory
 
         return AvroParquetWriterFactory(schema)

@@ -21,9 +21,9 @@ from flowyarn.errors import (
     ClusterUnreachableError,
     ConfigurationError,
 )
-from flowyarn.hadoop.gssapi import GssError
-from flowyarn.hadoop.kerberos import KEYTAB_KEY, refused
-from flowyarn.hadoop.tokens import FILE_VARIABLE, RENEWED_VARIABLE
+from flowyarn.hadoop.security.gssapi import GssError
+from flowyarn.hadoop.security.kerberos import KEYTAB_KEY, refused
+from flowyarn.hadoop.security.tokens import FILE_VARIABLE, RENEWED_VARIABLE
 from flowyarn.system.standard_streams import say
 
 if TYPE_CHECKING:

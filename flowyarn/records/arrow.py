@@ -19,7 +19,7 @@ from typing import Any, cast
 import numpy as np
 import pyarrow as pa
 
-from flowyarn.common.time import Instant
+from flowyarn.common.time import NO_TIMESTAMP, Instant
 from flowyarn.common.typeinfo import (
     BasicType,
     BasicTypeInfo,
@@ -39,7 +39,6 @@ from flowyarn.common.typeinfo import (
 from flowyarn.common.types import RowKind, row_maker
 from flowyarn.errors import TypeMismatchError
 from flowyarn.records import conversion
-from flowyarn.records.batch import NO_TIMESTAMP
 
 #: The Arrow type of FLOAT. Python's floats may be too large for it; they become infinity then, and
 #: no error.

@@ -31,6 +31,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain, compress, count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from flowyarn.common.time import NO_TIMESTAMP
+
 if TYPE_CHECKING:
     import numpy as np
     import numpy.typing as npt
@@ -38,8 +40,6 @@ if TYPE_CHECKING:
 
     from flowyarn.common.typeinfo import TypeInformation
 
-#: The timestamp of a record without one (Flink's Long.MIN_VALUE).
-NO_TIMESTAMP: Final = -(2**63)
 
 #: The watermark at the end of the input (Flink's Long.MAX_VALUE): no older record will ever come.
 MAX_WATERMARK: Final = 2**63 - 1

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from flowyarn.common.java_format import to_java_string
 from flowyarn.common.typeinfo import (
     ListTypeInfo,
     MapTypeInfo,
@@ -19,7 +20,6 @@ from flowyarn.common.typeinfo import (
     _ArrayTypeInfo,
 )
 from flowyarn.common.types import Row
-from flowyarn.records.java_format import to_java_string
 
 
 def coerced(value: Any, type_info: TypeInformation) -> Any:

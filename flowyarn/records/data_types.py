@@ -8,11 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from decimal import ROUND_HALF_UP, Context
+from typing import Any, Final
 
 from flowyarn.common.typeinfo import TimeIntervalTypeInfo, TypeInformation, Types
 
 __all__ = ["DataType", "DataTypes", "RowField", "RowType"]
+
+
+#: The context of exact arithmetic: wide enough for a product of two numbers with 38 digits.
+EXACT: Final = Context(prec=80, rounding=ROUND_HALF_UP)
 
 
 @dataclass(frozen=True)

@@ -23,7 +23,7 @@ from enum import Enum
 from typing import Any, Final, TypeVar
 
 from flowyarn.common.types import BARE_ROW, Row, RowKind
-from flowyarn.records.compiled import kernel
+from flowyarn.native.compiled import kernel
 
 #: Values of exactly these types never change. `immutable` adds classes to them.
 IMMUTABLE_TYPES: Final[set[type]] = {

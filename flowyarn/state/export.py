@@ -8,8 +8,8 @@ import json
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
-from flowyarn.connectors.files.filesystems import exists, write_all, write_anew
 from flowyarn.errors import UsageError
+from flowyarn.io.filesystems import exists, write_all, write_anew
 from flowyarn.system.read_only import reject_write
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from flowyarn.common.types import Row
 from flowyarn.errors import StateError, TypeMismatchError
 from flowyarn.records.conversion import converter
 from flowyarn_engine.keys.groups import KeyGrouper, key_group_range
-from flowyarn_engine.keys.usable import PLAIN_KEYS, usable
+from flowyarn_engine.keys.validation import PLAIN_KEYS, usable
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.backends import TIMERS
 from flowyarn_engine.state.snapshot import Distribution, Piece, StateInfo

@@ -8,8 +8,8 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Final
 
-from flowyarn.connectors.files.filesystems import join
 from flowyarn.errors import StateError
+from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.checkpoint.metadata_pb2 import StateSection
 from flowyarn_engine.checkpoint.sections import from_message

@@ -6,8 +6,8 @@ import difflib
 from collections.abc import Iterator
 from typing import Any
 
-from flowyarn.connectors.files.filesystems import absolute
 from flowyarn.errors import StateError
+from flowyarn.io.filesystems import absolute
 from flowyarn.state.savepoint_state import SavepointState
 from flowyarn_engine.checkpoint.metadata_pb2 import (
     BROADCAST,
@@ -15,7 +15,7 @@ from flowyarn_engine.checkpoint.metadata_pb2 import (
     OperatorMetadata,
     StateSection,
 )
-from flowyarn_engine.checkpoint.savepoint_folder import find_savepoint
+from flowyarn_engine.checkpoint.savepoint_directory import find_savepoint
 
 
 class SavepointReader:

@@ -7,7 +7,6 @@ from secrets import token_hex
 from typing import Any, Final, Self
 
 from flowyarn.common.typeinfo import ListTypeInfo, TypeInformation
-from flowyarn.connectors.files.filesystems import absolute, join, write_all, writing
 from flowyarn.datastream.state import (
     AggregatingStateDescriptor,
     ListStateDescriptor,
@@ -18,6 +17,7 @@ from flowyarn.datastream.state import (
 )
 from flowyarn.datastream.time_domain import TimeDomain
 from flowyarn.errors import StateError
+from flowyarn.io.filesystems import absolute, join, write_all, writing
 from flowyarn.state.new_state import Make, NewState, Place
 from flowyarn.state.pieces import check_readable
 from flowyarn.state.savepoint_reader import find_operator
@@ -31,7 +31,7 @@ from flowyarn_engine.checkpoint.metadata_pb2 import (
     StateSection,
     SubtaskMetadata,
 )
-from flowyarn_engine.checkpoint.savepoint_folder import SavepointFolder, find_savepoint
+from flowyarn_engine.checkpoint.savepoint_directory import SavepointFolder, find_savepoint
 from flowyarn_engine.checkpoint.store import COMMITTED
 from flowyarn_engine.keys.groups import MAX_PARALLELISM_DEFAULT_MIN, MAX_PARALLELISM_MAX
 from flowyarn_engine.state.backends import TIMERS

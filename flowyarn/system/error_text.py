@@ -12,7 +12,7 @@ import traceback
 from pathlib import Path
 from types import TracebackType
 
-from flowyarn import missing
+from flowyarn import missing_modules
 from flowyarn.errors import FlowyarnError, JobFailedError
 
 #: Paths of our own code and of Python's import system, whose frames mean nothing to the user.
@@ -78,7 +78,7 @@ def program_traceback(error: BaseException) -> str:
         # A SyntaxError in the program itself: it names its place, and there are no frames to show.
         frames = None
     formatted = traceback.TracebackException(type(error), error, frames, compact=True)
-    hidden = _is_machinery if refuses_argument(error) else missing.__file__.__eq__
+    hidden = _is_machinery if refuses_argument(error) else missing_modules.__file__.__eq__
     formatted.stack = traceback.StackSummary.from_list(
         [frame for frame in formatted.stack if not hidden(frame.filename)]
     )

@@ -9,7 +9,7 @@ from flowyarn.errors import SqlError
 from flowyarn.system.read_only import EVERYTHING, is_allowed
 from flowyarn.system.standard_streams import say
 from flowyarn.system.text import printable
-from flowyarn.table.outside_tables import ChangeableTables, OutsideTables, open_catalog
+from flowyarn.table.catalog_backend import ChangeableTables, OutsideTables, open_catalog
 from flowyarn.table.table_descriptor import PendingChange, TableDescriptor
 
 #: The open catalogs by name and options, so that all sessions of a program see the same changes.

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.errors import ConfigurationError
+from flowyarn.io import filesystems as fs
 from flowyarn.system.read_only import is_read_only
 
 _ENDING = ".yaml"

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.common.types import Row, RowKind
 from flowyarn.errors import ConfigurationError
 from flowyarn.records.data_types import DataType, RowField, RowType
-from flowyarn.table.type_of import inside, type_of_values
+from flowyarn.table.functions.type_inference import inside, type_of_values
 
 if TYPE_CHECKING:
     import numpy as np

@@ -16,7 +16,7 @@ from typing import Any, Final, TypeVar
 
 from flowyarn.errors import ProgramError
 from flowyarn.records.data_types import DataType, DataTypes
-from flowyarn.table.sql.chains import logical
+from flowyarn.table.sql.balanced_trees import logical
 from flowyarn.table.sql.expressions import text_literal, type_of_number
 from flowyarn.table.sql.nodes import (
     PLUS,
@@ -34,7 +34,7 @@ from flowyarn.table.sql.nodes import (
     Word,
     rewritten,
 )
-from flowyarn.table.sql.writing import written
+from flowyarn.table.sql.unparse import written
 
 __all__ = [
     "Expression",
@@ -406,7 +406,7 @@ class Expression:
 
     def __getattr__(self, name: str) -> Any:
         """A function by its name, or else a field of a row: `col("place").city`."""
-        from flowyarn.table.functions.places import function_names
+        from flowyarn.table.functions.analytic import function_names
 
         if name.startswith("_"):
             raise AttributeError(name)
@@ -462,7 +462,7 @@ class _Method(Expression):
 
 def method_names() -> list[str]:
     """The names of all methods that make an expression of another."""
-    from flowyarn.table.functions.places import function_names
+    from flowyarn.table.functions.analytic import function_names
 
     own = [name for name in vars(Expression) if not name.startswith("_") and name not in _OURS]
     functions = [name.lower() for name in function_names() if name.isidentifier()]

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.common.types import Row, RowKind
 from flowyarn.records.data_types import RowField
 from flowyarn.table.functions.casts import text_of
-from flowyarn.table.functions.times import UTC
+from flowyarn.table.functions.temporal import UTC
 
 if TYPE_CHECKING:
     from flowyarn.table.table_result import TableResult

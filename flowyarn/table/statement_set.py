@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 from flowyarn.errors import SqlError
 from flowyarn.table.explain_detail import ExplainDetail
-from flowyarn.table.insert_binder import InsertBinder
-from flowyarn.table.session import Session
-from flowyarn.table.sinks import Insertion, write
+from flowyarn.table.session.insert_binder import InsertBinder
+from flowyarn.table.session.session import Session
+from flowyarn.table.session.sink_planning import Insertion, write
 from flowyarn.table.sql.nodes import Insert, Node
 from flowyarn.table.sql.statements import parse_statement
 from flowyarn.table.sql.tokens import SqlText

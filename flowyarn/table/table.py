@@ -11,7 +11,6 @@ from flowyarn.errors import ProgramError
 from flowyarn.records.data_types import RowType
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.expression import Expression, Queried, named_functions
-from flowyarn.table.expression_texts import as_expression, as_expressions
 from flowyarn.table.expressions import COLUMN_FUNCTIONS, chosen_columns, col
 from flowyarn.table.functions.aggregates import AGGREGATES
 from flowyarn.table.grouped_tables import (
@@ -23,7 +22,7 @@ from flowyarn.table.grouped_tables import (
 )
 from flowyarn.table.plan.relations import Relation
 from flowyarn.table.resolved_schema import ResolvedSchema
-from flowyarn.table.session import Session
+from flowyarn.table.session.session import Session
 from flowyarn.table.sql.nodes import (
     Alias,
     BoundTable,
@@ -42,6 +41,7 @@ from flowyarn.table.sql.nodes import (
     rewritten,
 )
 from flowyarn.table.statement_set import StatementSet
+from flowyarn.table.string_expressions import as_expression, as_expressions
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.table_schema import TableSchema
 from flowyarn.table.udf import (

@@ -9,9 +9,9 @@ from flowyarn.common.config_options import format_value
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ConfigurationError
-from flowyarn.table.evaluation.calculation import time_zone
+from flowyarn.table.plan.settings import Settings
+from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.sql_dialect import SqlDialect
-from flowyarn.table.translation import Settings
 
 __all__ = ["TableConfig"]
 

@@ -12,26 +12,20 @@ from flowyarn.datastream import DataStream, RuntimeExecutionMode, StreamExecutio
 from flowyarn.errors import ProgramError, SqlError, check_argument
 from flowyarn.records.data_types import DataType, RowField, RowType
 from flowyarn.table import connectors
-from flowyarn.table.catalog import Catalog, CatalogDescriptor, View
+from flowyarn.table.binder.tables import table_relation
+from flowyarn.table.catalog import Catalog, CatalogDescriptor
 from flowyarn.table.changelog_mode import ChangelogMode
 from flowyarn.table.csv_tables import TableSink, TableSource
 from flowyarn.table.descriptors import ConnectorDescriptor, ConnectTableDescriptor
-from flowyarn.table.elements import table_of
 from flowyarn.table.environment_settings import EnvironmentSettings
 from flowyarn.table.explain_detail import ExplainDetail
+from flowyarn.table.from_elements import table_of
 from flowyarn.table.functions.registry import built_ins
-from flowyarn.table.plan.tables import table_relation
 from flowyarn.table.schema import Schema
-from flowyarn.table.session import Session
-from flowyarn.table.sql.nodes import (
-    Insert,
-    TableName,
-)
-from flowyarn.table.sql.statements import parse_path, parse_query, parse_statement
-from flowyarn.table.sql.tokens import SqlText
-from flowyarn.table.statement_set import StatementSet
-from flowyarn.table.statements import Statements
-from flowyarn.table.stream_tables import (
+from flowyarn.table.session.catalogs import View
+from flowyarn.table.session.executor import Statements
+from flowyarn.table.session.session import Session
+from flowyarn.table.session.stream_tables import (
     changes_of,
     mapped,
     named_row,
@@ -39,6 +33,13 @@ from flowyarn.table.stream_tables import (
     relation_with_schema,
     unnamed_row,
 )
+from flowyarn.table.sql.nodes import (
+    Insert,
+    TableName,
+)
+from flowyarn.table.sql.statements import parse_path, parse_query, parse_statement
+from flowyarn.table.sql.tokens import SqlText
+from flowyarn.table.statement_set import StatementSet
 from flowyarn.table.table import Table
 from flowyarn.table.table_config import TableConfig
 from flowyarn.table.table_descriptor import TableDescriptor

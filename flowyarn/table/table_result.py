@@ -12,7 +12,7 @@ from flowyarn.common.types import Row
 from flowyarn.datastream.closeable_iterator import CloseableIterator
 from flowyarn.records.data_types import DataType, DataTypes, RowField
 from flowyarn.table.functions.casts import text_of
-from flowyarn.table.functions.times import UTC
+from flowyarn.table.functions.temporal import UTC
 from flowyarn.table.resolved_schema import ResolvedSchema
 from flowyarn.table.result_kind import ResultKind
 from flowyarn.table.table_schema import TableSchema

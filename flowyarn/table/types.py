@@ -4,7 +4,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from flowyarn.common.types import Row, RowKind
-from flowyarn.missing import no_attribute
+from flowyarn.missing_modules import no_attribute
 from flowyarn.records.data_types import DataType, DataTypes, RowField, RowType
 
 __all__ = ["DataType", "DataTypes", "Row", "RowField", "RowKind", "RowType"]

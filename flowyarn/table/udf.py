@@ -20,9 +20,9 @@ from flowyarn.common.types import Row, row_maker
 from flowyarn.datastream.utils import ArgumentTypeError, ArgumentValueError
 from flowyarn.errors import ProgramError
 from flowyarn.records.data_types import DataType, DataTypes, RowField, RowType
-from flowyarn.table.declared import declared
+from flowyarn.table.functions.type_inference import inside
+from flowyarn.table.functions.udf_conversion import declared
 from flowyarn.table.sql.statements import parse_type
-from flowyarn.table.type_of import inside
 
 if TYPE_CHECKING:
     from flowyarn.datastream.runtime_context import RuntimeContext

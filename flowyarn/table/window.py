@@ -13,10 +13,10 @@ from typing import Any, Final
 
 from flowyarn.errors import ProgramError
 from flowyarn.table.expression import Expression, node_of
-from flowyarn.table.expression_texts import as_expression, as_expressions
 from flowyarn.table.plan.row_windows import ROW_WINDOWS
 from flowyarn.table.sql.nodes import Call, Frame, FrameBound, Literal, Name, Node, SortItem
 from flowyarn.table.sql.nodes import Over as OverNode
+from flowyarn.table.string_expressions import as_expression, as_expressions
 
 __all__ = ["GroupWindow", "Over", "OverWindow", "Session", "Slide", "Tumble"]
 

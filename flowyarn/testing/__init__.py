@@ -14,7 +14,7 @@ debug --test` writes of a record on which a function has failed.
 
 from flowyarn.records.failed_call import FailedCall
 from flowyarn.system.clock import ManualClock
-from flowyarn.testing.check import Script, check_operator
+from flowyarn.testing.batching_check import Script, check_operator
 from flowyarn.testing.collect_sink import CollectSink
 from flowyarn.testing.harness import OperatorHarness
 from flowyarn.testing.output import CollectingOutput, Emitted

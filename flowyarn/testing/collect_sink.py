@@ -10,10 +10,10 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from flowyarn.common.java_format import to_java_string
 from flowyarn.common.typeinfo import TypeInformation
-from flowyarn.connectors.base import Sink, SinkWriter, SinkWriterContext
+from flowyarn.io.base import Sink, SinkWriter, SinkWriterContext
 from flowyarn.records.batch import RecordBatch
-from flowyarn.records.java_format import to_java_string
 from flowyarn.system import cloudpickle_io
 
 

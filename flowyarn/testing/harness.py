@@ -14,6 +14,7 @@ from typing import Any, BinaryIO, ClassVar, Final, Self
 from msgspec.structs import replace
 
 from flowyarn.common.configuration import Configuration
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.config import options
 from flowyarn.datastream.arguments import selector_key
@@ -28,11 +29,11 @@ from flowyarn.datastream.operator_specs import (
 )
 from flowyarn.datastream.stream import DataStream
 from flowyarn.datastream.transformations import OperatorTransformation
-from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.system import cloudpickle_io
 from flowyarn.system.clock import Clock, ManualClock
 from flowyarn.testing.output import CollectingOutput, Emitted, Witness
-from flowyarn_engine.functions.facts import facts_of
+from flowyarn_engine.functions.properties import facts_of
 from flowyarn_engine.graph.job_graph_pb2 import JobVertex, OperatorDescriptor
 from flowyarn_engine.operators.chain import Chain
 from flowyarn_engine.operators.operator import (

@@ -6,12 +6,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.errors import SerializationError
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import RecordBatch
 from flowyarn.records.values import all_immutable
 from flowyarn.system import cloudpickle_io
+from flowyarn_engine.network.buffer_debloater import ROWS_MAX
 from flowyarn_engine.network.elements import ControlElement, StreamStatus, Watermark
-from flowyarn_engine.network.pace import ROWS_MAX
 
 
 class Emitted(NamedTuple):

@@ -6,7 +6,8 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.common.time import NO_TIMESTAMP
+from flowyarn.records.batch import RecordBatch
 from flowyarn.testing.harness import OperatorHarness, Snapshot
 from flowyarn.testing.output import Emitted
 from flowyarn_engine.keys.groups import key_group, subtask_for_key_group

@@ -16,8 +16,8 @@ from typing import Any, Final, NamedTuple
 from msgspec import structs
 
 from flowyarn.common.typeinfo import TypeInformation
-from flowyarn.connectors.base import DeliveryGuarantee, Sink
 from flowyarn.datastream.operator_specs import OperatorBlob, SinkSpec
+from flowyarn.io.base import DeliveryGuarantee, Sink
 from flowyarn.system.cloudpickle_io import dumps, loads
 from flowyarn.testing.harness import OperatorHarness
 from flowyarn.testing.sources import _shown

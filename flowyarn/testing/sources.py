@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterable
 from random import Random
 from typing import Any, Final, NamedTuple
 
-from flowyarn.connectors.base import Boundedness, Source
 from flowyarn.datastream.operator_specs import OperatorBlob, SourceSpec
+from flowyarn.io.base import Boundedness, Source
 from flowyarn.system.cloudpickle_io import dumps, loads
 from flowyarn.testing.harness import OperatorHarness
 from flowyarn_engine.coordination.source import SourceCoordinator

@@ -110,8 +110,8 @@ nav:
       - Expressions: reference/api/flowyarn.table.expressions.md
       - Tests: reference/api/flowyarn.testing.md
       - Savepoints as tables: reference/api/flowyarn.state.md
-      - Sources and sinks: reference/api/flowyarn.connectors.base.md
-      - Source readers: reference/api/flowyarn.connectors.source_reader.md
+      - Sources and sinks: reference/api/flowyarn.io.base.md
+      - Source readers: reference/api/flowyarn.io.source_reader.md
   - Inside:
       - internals/first-day.md
       - source/ARCHITECTURE.md

@@ -11,8 +11,8 @@ import urllib.request
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from flowyarn.hadoop.gssapi import GssError, ticket
-from flowyarn.hadoop.kerberos import cluster_opener
+from flowyarn.hadoop.security.gssapi import GssError, ticket
+from flowyarn.hadoop.security.kerberos import cluster_opener
 from hadoop_cluster.errors import HadoopError
 from hadoop_cluster.home import Home, Settings
 from hadoop_cluster.kerberos import STRANGER, USER, Realm

@@ -16,7 +16,6 @@ from records import PARTITIONS, partition_of
 from records import records as all_records
 
 from flowyarn.common import SimpleStringSchema, Types, WatermarkStrategy
-from flowyarn.connectors.discard import DiscardingSink
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.connectors.base import DeliveryGuarantee
 from flowyarn.datastream.connectors.kafka import (
@@ -28,6 +27,7 @@ from flowyarn.datastream.connectors.kafka import (
 )
 from flowyarn.datastream.functions import KeyedProcessFunction
 from flowyarn.datastream.state import ValueStateDescriptor
+from flowyarn.io.discard import DiscardingSink
 
 
 class Counted(KeyedProcessFunction):

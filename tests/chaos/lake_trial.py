@@ -24,8 +24,8 @@ from pyiceberg.transforms import IdentityTransform
 from sqlalchemy.exc import OperationalError
 from standalone import StandaloneCluster
 
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.iceberg.append import known_paths
+from flowyarn.io import filesystems as fs
 from tests.chaos.answers import difference
 from tests.chaos.faults import Faults
 from tests.chaos.lake_tables import MERGED_EVERY, OTHERS, SCHEMA, delta, iceberg, merged

@@ -18,8 +18,8 @@ from checkpoint_job import *  # noqa: F403
 from deadline import DEADLINE_S
 from hadoop import Hadoop, wait_until
 
-from flowyarn.connectors.files.filesystems import join
 from flowyarn.errors import ClusterUnreachableError, FlowyarnError
+from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.checkpoint.hdfs_files import HdfsFiles
 
@@ -40,7 +40,7 @@ def place(
 # A leader that publishes checkpoint after checkpoint, and has one state file open all the time.
 LEADER = """
 import sys
-from flowyarn.connectors.files.filesystems import join
+from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.checkpoint.store import CheckpointStore
 

@@ -89,7 +89,7 @@ def test_a_cluster_of_one_job_fills_an_iceberg_table(has_keytab: bool, company: 
 
             await_condition(has_rows, 900, pause_s=5)
             application_id = application_of(succeeded(alice.run("yarn", "application", "-list")))
-            module = "flowyarn_engine.entrypoint.yarn_task_manager"
+            module = "flowyarn_engine.entrypoint.yarn.task_manager"
             (task_manager,) = company.hadoop.processes(application_id, module)
             task_manager.kill()
             _, errors = running.communicate(timeout=400)

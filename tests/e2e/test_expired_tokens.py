@@ -34,7 +34,7 @@ def session(user: User, memory_mib: int, *options: str) -> str:
 
 def task_managers(company: Company, application_id: str) -> list[psutil.Process]:
     """The processes of a session's TaskManagers, without those that they have started."""
-    module = "flowyarn_engine.entrypoint.yarn_task_manager"
+    module = "flowyarn_engine.entrypoint.yarn.task_manager"
     return company.hadoop.processes(application_id, module)
 
 

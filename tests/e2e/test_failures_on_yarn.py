@@ -19,7 +19,7 @@ import pytest
 from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 
-from flowyarn.hadoop.application_folder import ApplicationFolder, JobManagerAddress, base_url
+from flowyarn.hadoop.application_directory import ApplicationFolder, JobManagerAddress, base_url
 from flowyarn_engine.rpc.certificates import pinned_context
 
 SMALL = ("-jm", "768", "-tm", "512")

@@ -14,8 +14,8 @@ from file_format_cases import *  # noqa: F403
 from hadoop import Hadoop
 
 from flowyarn.common.serialization import Encoder
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.datastream.connectors.file_system import BucketAssigner, FileSink
+from flowyarn.io import filesystems as fs
 
 #: Writes, takes a checkpoint, says what is in it, and goes on when it is told to.
 WRITER = """

@@ -20,7 +20,7 @@ from hadoop import Hadoop, User, wait_until
 
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
-from flowyarn.hadoop.application_folder import ApplicationFolder, JobManagerAddress, base_url
+from flowyarn.hadoop.application_directory import ApplicationFolder, JobManagerAddress, base_url
 from flowyarn.hadoop.hdfs import filesystem
 
 SIZES = ("-jm", "768", "-tm", "512", "-s", "2")
@@ -246,7 +246,7 @@ def test_attaching_again_reads_commands(alice: User, session: str) -> None:
 
 def test_files_that_are_shipped(alice: User, session: str) -> None:
     """A folder and a file, in the folder of every container; whatever they are called."""
-    [master] = alice.hadoop.processes(session, "flowyarn_engine.entrypoint.yarn_job_manager")
+    [master] = alice.hadoop.processes(session, "flowyarn_engine.entrypoint.yarn.job_manager")
     there = Path(master.cwd())
     assert (there / "data" / "words.txt").read_text() == "to be or not"
     assert (there / "one ü.txt").read_text() == "1"

@@ -21,19 +21,19 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
+from flowyarn.common.java_format import to_java_string
 from flowyarn.common.time import Instant
 from flowyarn.common.types import Row, RowKind
 from flowyarn.errors import FlowyarnError, SqlError
 from flowyarn.records.data_types import DataType, DataTypes, RowType
-from flowyarn.records.java_format import to_java_string
 from flowyarn.table import StreamTableEnvironment
-from flowyarn.table.catalog import View
-from flowyarn.table.insert_binder import InsertBinder
+from flowyarn.table.binder.tables import with_schema
 from flowyarn.table.plan.ordering import Latest
 from flowyarn.table.plan.relations import Relation, StreamScan
-from flowyarn.table.plan.tables import with_schema
 from flowyarn.table.schema import Schema
-from flowyarn.table.sinks import sink_rows
+from flowyarn.table.session.catalogs import View
+from flowyarn.table.session.insert_binder import InsertBinder
+from flowyarn.table.session.sink_planning import sink_rows
 from flowyarn.table.sql.nodes import CreateTable, Insert, Query
 from flowyarn.table.sql.statements import parse_statement
 from flowyarn.table.sql.tokens import SqlText

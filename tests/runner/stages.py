@@ -88,7 +88,7 @@ def stages() -> list[Stage]:
         Stage(
             "kafka-gssapi",
             ["kafka-gssapi"],
-            ["tests/integration/test_kafka_kerberos.py"],
+            ["tests/integration/connectors/test_kafka_kerberos.py"],
             set_up=_kafka_client_with_gssapi,
         ),
         *map(_plugin_stage, plugins),

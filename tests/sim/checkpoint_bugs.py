@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from flowyarn_engine.checkpoint.coordinator import CheckpointCoordinator
 from flowyarn_engine.checkpoint.messages import Published, Savepoint
-from flowyarn_engine.jobmanager import job_checkpoints, job_master
-from flowyarn_engine.jobmanager.job_checkpoints import JobCheckpoints
-from flowyarn_engine.jobmanager.job_master import JobMaster
-from flowyarn_engine.jobmanager.job_messages import CoordinatorsEnded, FailureRecord
-from flowyarn_engine.jobmanager.slot_pool import SlotPool
-from flowyarn_engine.jobmanager.states import ExecutionState
+from flowyarn_engine.jobmanager.jobmaster import job_checkpoints, job_master
+from flowyarn_engine.jobmanager.jobmaster.job_checkpoints import JobCheckpoints
+from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
+from flowyarn_engine.jobmanager.jobmaster.job_messages import CoordinatorsEnded, FailureRecord
+from flowyarn_engine.jobmanager.jobmaster.slot_pool import SlotPool
+from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 from tests.sim.planted_bugs import plant
 
 CHECKPOINT_BUGS: dict[str, tuple[Any, str, Callable[..., Any]]] = {}

@@ -9,9 +9,9 @@ from flowyarn.common.job_status import JobStatus
 from flowyarn.datastream.externalized_checkpoint_retention import ExternalizedCheckpointRetention
 from flowyarn_engine.checkpoint.messages import MakeFolder, Published, SavepointEnded
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
-from flowyarn_engine.jobmanager import control_plane as cp
-from flowyarn_engine.jobmanager import job_messages as jm
-from flowyarn_engine.jobmanager import storage_messages as sm
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
+from flowyarn_engine.jobmanager.jobmaster import storage_messages as sm
 from flowyarn_engine.rpc import control_pb2 as pb
 from tests.sim.properties import require
 from tests.sim.storage import results_of

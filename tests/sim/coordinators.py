@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from flowyarn_engine.coordination.host import CANCEL_TIMEOUT_MS
-from flowyarn_engine.jobmanager import control_plane as cp
-from flowyarn_engine.jobmanager import job_messages as jm
-from flowyarn_engine.jobmanager.checkpoint_settings import committing_sinks
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import committing_sinks
 from flowyarn_engine.rpc import control_pb2 as pb
 
 if TYPE_CHECKING:

@@ -9,12 +9,12 @@ from __future__ import annotations
 from copy import copy
 from typing import Final
 
-from flowyarn_engine.jobmanager import control_plane as cp
-from flowyarn_engine.jobmanager import job_messages as jm
-from flowyarn_engine.jobmanager.job_checkpoints import close_storage
-from flowyarn_engine.jobmanager.job_master import LOST_RESULTS, JobMaster
-from flowyarn_engine.jobmanager.kept_jobs import end_of
-from flowyarn_engine.jobmanager.storage_messages import CloseStorage
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
+from flowyarn_engine.jobmanager.jobmaster.job_checkpoints import close_storage
+from flowyarn_engine.jobmanager.jobmaster.job_master import LOST_RESULTS, JobMaster
+from flowyarn_engine.jobmanager.jobmaster.storage_messages import CloseStorage
+from flowyarn_engine.jobmanager.storage.job_persistence import end_of
 from flowyarn_engine.rpc.commands import failure
 from flowyarn_engine.rpc.timers import Timers
 from tests.sim.simulation import HEAL_MS, World

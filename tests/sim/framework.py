@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from random import Random
 from typing import TYPE_CHECKING
 
-from flowyarn_engine.jobmanager import workers as working
-from flowyarn_engine.jobmanager.workers import WorkerSettings
+from flowyarn_engine.jobmanager.resourcemanager import workers as working
+from flowyarn_engine.jobmanager.resourcemanager.workers import WorkerSettings
 
 if TYPE_CHECKING:
     from tests.sim.simulation import World

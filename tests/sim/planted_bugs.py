@@ -13,22 +13,21 @@ from msgspec.structs import replace
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn_engine.graph import channels
-from flowyarn_engine.jobmanager import control_plane as cp
-from flowyarn_engine.jobmanager import job_slots, scheduler
-from flowyarn_engine.jobmanager.dispatcher import Accept, Dispatcher
-from flowyarn_engine.jobmanager.execution_graph import ExecutionGraph, Report
-from flowyarn_engine.jobmanager.failover import FixedDelay
-from flowyarn_engine.jobmanager.job_coordinators import JobCoordinators
-from flowyarn_engine.jobmanager.job_failures import JobFailures
-from flowyarn_engine.jobmanager.job_master import JobMaster
-from flowyarn_engine.jobmanager.job_messages import (
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.control.dispatcher import Accept, Dispatcher
+from flowyarn_engine.jobmanager.jobmaster import job_slots, scheduler
+from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionGraph, Report
+from flowyarn_engine.jobmanager.jobmaster.job_coordinators import JobCoordinators
+from flowyarn_engine.jobmanager.jobmaster.job_failures import JobFailures
+from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
+from flowyarn_engine.jobmanager.jobmaster.job_messages import (
     CoordinatorsEnded,
     FailureRecord,
     StartCoordinators,
 )
-from flowyarn_engine.jobmanager.operator_events import OperatorEvents
-from flowyarn_engine.jobmanager.resource_manager import AllocationState, ResourceManager
-from flowyarn_engine.jobmanager.slot_pool import (
+from flowyarn_engine.jobmanager.jobmaster.operator_events import OperatorEvents
+from flowyarn_engine.jobmanager.jobmaster.restart_strategy import FixedDelay
+from flowyarn_engine.jobmanager.jobmaster.slot_pool import (
     RenewSlots,
     SlotOffered,
     SlotPool,
@@ -36,8 +35,12 @@ from flowyarn_engine.jobmanager.slot_pool import (
     SlotsRequired,
     SlotState,
 )
-from flowyarn_engine.jobmanager.states import ExecutionState
-from flowyarn_engine.jobmanager.workers import (
+from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
+from flowyarn_engine.jobmanager.resourcemanager.resource_manager import (
+    AllocationState,
+    ResourceManager,
+)
+from flowyarn_engine.jobmanager.resourcemanager.workers import (
     ReleaseWorker,
     Worker,
     WorkerEnded,

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn_engine.coordination.host import CANCEL_TIMEOUT_MS
-from flowyarn_engine.jobmanager import control_plane as cp
-from flowyarn_engine.jobmanager import job_messages as jm
-from flowyarn_engine.jobmanager import workers as working
-from flowyarn_engine.jobmanager.job_master import JobMaster
-from flowyarn_engine.jobmanager.scheduler import slot_of
-from flowyarn_engine.jobmanager.states import ExecutionState
-from flowyarn_engine.jobmanager.workers import Workers, WorkerState
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
+from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
+from flowyarn_engine.jobmanager.jobmaster.scheduler import slot_of
+from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
+from flowyarn_engine.jobmanager.resourcemanager import workers as working
+from flowyarn_engine.jobmanager.resourcemanager.workers import Workers, WorkerState
 from flowyarn_engine.network.producers import ChannelKey
 from flowyarn_engine.rpc import control_pb2 as pb
 

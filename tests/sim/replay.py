@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 
-from flowyarn_engine.jobmanager import control_plane as cp
+from flowyarn_engine.jobmanager.control import control_plane as cp
 from tests.sim.simulation import World
 
 

@@ -16,12 +16,12 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from flowyarn_engine.checkpoint.messages import Savepoint
-from flowyarn_engine.jobmanager import control_plane as cp
-from flowyarn_engine.jobmanager import dispatcher as dispatching
-from flowyarn_engine.jobmanager import job_messages as jm
-from flowyarn_engine.jobmanager import job_slots
-from flowyarn_engine.jobmanager import workers as working
-from flowyarn_engine.jobmanager.states import ExecutionState
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.control import dispatcher as dispatching
+from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
+from flowyarn_engine.jobmanager.jobmaster import job_slots
+from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
+from flowyarn_engine.jobmanager.resourcemanager import workers as working
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer
 from flowyarn_engine.rpc.timers import Timers

@@ -17,8 +17,8 @@ from flowyarn_engine.checkpoint.metadata_pb2 import (
 )
 from flowyarn_engine.graph.job_file import COLLECT_KIND
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
-from flowyarn_engine.jobmanager import control_plane as cp
-from flowyarn_engine.jobmanager import storage_messages as sm
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.jobmaster import storage_messages as sm
 from flowyarn_engine.rpc.commands import failure
 from tests.sim.workload import SINK_KIND, Job, commits
 

@@ -15,7 +15,7 @@ from flowyarn_engine.checkpoint import messages as msg
 from flowyarn_engine.checkpoint import metadata_pb2 as pb
 from flowyarn_engine.checkpoint.aligner import Aligner
 from flowyarn_engine.checkpoint.coordinator import CheckpointCoordinator
-from flowyarn_engine.checkpoint.savepoint_folder import SavepointFolder
+from flowyarn_engine.checkpoint.savepoint_directory import SavepointFolder
 from flowyarn_engine.checkpoint.shared import StoredFiles
 from flowyarn_engine.checkpoint.store import CheckpointStore
 from tests.sim import planted_bugs, stream_leader

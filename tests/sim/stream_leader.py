@@ -18,10 +18,10 @@ from flowyarn_engine.checkpoint import messages as msg
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint import metadata_pb2 as pb
 from flowyarn_engine.checkpoint.coordinator import CheckpointCoordinator
-from flowyarn_engine.checkpoint.placement import Placement, place
 from flowyarn_engine.checkpoint.retained import next_id, to_restore
-from flowyarn_engine.checkpoint.savepoint_folder import SavepointFolder
+from flowyarn_engine.checkpoint.savepoint_directory import SavepointFolder
 from flowyarn_engine.checkpoint.shared import SHARED, needed_by
+from flowyarn_engine.checkpoint.state_assignment import Placement, place
 from flowyarn_engine.checkpoint.store import CheckpointStore, NotLeaderError
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer
 from tests.sim.stream_tasks import MAX_PARALLELISM, Barrier, Channel, Counter, Reader, Sink, Task

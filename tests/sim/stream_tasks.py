@@ -14,8 +14,8 @@ from flowyarn.errors import OutputError
 from flowyarn_engine.checkpoint import aligner as aligning
 from flowyarn_engine.checkpoint import metadata_pb2 as pb
 from flowyarn_engine.checkpoint.messages import Acknowledged, Declined
-from flowyarn_engine.checkpoint.placement import Placement
 from flowyarn_engine.checkpoint.shared import SHARED, StoredFiles, name_of
+from flowyarn_engine.checkpoint.state_assignment import Placement
 from flowyarn_engine.keys.groups import key_group_range, subtask_for_key_group
 
 if TYPE_CHECKING:

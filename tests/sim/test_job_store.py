@@ -13,8 +13,8 @@ import pytest
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import FlowyarnError
 from flowyarn_engine.checkpoint.store import NotLeaderError
-from flowyarn_engine.jobmanager.job_messages import JobEnd
-from flowyarn_engine.jobmanager.job_store import JobStore
+from flowyarn_engine.jobmanager.jobmaster.job_messages import JobEnd
+from flowyarn_engine.jobmanager.storage.job_store import JobStore
 from tests.sim.stream_files import ModelFiles
 from tests.unit.engine.jobmanager.graphs import graph
 

@@ -10,15 +10,18 @@ from flowyarn_engine.checkpoint.coordinator import CheckpointSettings
 from flowyarn_engine.checkpoint.messages import Savepoint
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.graph.job_file import COLLECT_KIND
-from flowyarn_engine.jobmanager.checkpoint_settings import JobCheckpointSettings, committing_sinks
-from flowyarn_engine.jobmanager.failover import (
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
+    JobCheckpointSettings,
+    committing_sinks,
+)
+from flowyarn_engine.jobmanager.jobmaster.restart_strategy import (
     ExponentialDelay,
     FailureRate,
     FixedDelay,
     NoRestart,
     RestartStrategy,
 )
-from flowyarn_engine.jobmanager.scheduler import required_slots
+from flowyarn_engine.jobmanager.jobmaster.scheduler import required_slots
 
 PARTITIONERS = (graph_pb.FORWARD, graph_pb.RESCALE, graph_pb.HASH, graph_pb.REBALANCE)
 SINK_KIND = "SinkSpec"

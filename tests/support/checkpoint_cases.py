@@ -13,16 +13,16 @@ import pytest
 from pyarrow import parquet
 
 from flowyarn.common import Types
-from flowyarn.connectors.files.filesystems import join
 from flowyarn.datastream.state import ValueStateDescriptor
 from flowyarn.errors import FlowyarnError, OutputError, StateError
+from flowyarn.io.filesystems import join
 from flowyarn.state import SavepointReader, SavepointWriter
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint.files import Files
 from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
 from flowyarn_engine.checkpoint.object_files import ObjectFiles
 from flowyarn_engine.checkpoint.retained import StoredCheckpoint
-from flowyarn_engine.checkpoint.savepoint_folder import SavepointFolder, find_savepoint
+from flowyarn_engine.checkpoint.savepoint_directory import SavepointFolder, find_savepoint
 from flowyarn_engine.checkpoint.store import CheckpointStore, NotLeaderError
 
 

@@ -8,11 +8,11 @@ from typing import Any
 
 from checkpoint_cases import Place
 
-from flowyarn.connectors.files.filesystems import join
 from flowyarn.errors import OutputError
+from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint.files import Files
 from flowyarn_engine.checkpoint.retained import StoredCheckpoint
-from flowyarn_engine.checkpoint.savepoint_folder import SavepointFolder
+from flowyarn_engine.checkpoint.savepoint_directory import SavepointFolder
 
 
 class FailingFiles:

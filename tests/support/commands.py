@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from flowyarn.connectors.files.filesystems import list_files
+from flowyarn.io.filesystems import list_files
 
 _GUIDES = Path(__file__).parents[2] / "docs" / "guides"
 

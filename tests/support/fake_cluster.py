@@ -15,12 +15,16 @@ from flowyarn_engine.checkpoint import messages as checkpointing
 from flowyarn_engine.checkpoint import metadata, task_state_pb2
 from flowyarn_engine.checkpoint.coordinator import CHECKPOINT_TIMER, CheckpointSettings
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
-from flowyarn_engine.jobmanager import control_plane as cp
-from flowyarn_engine.jobmanager import job_messages as jobs
-from flowyarn_engine.jobmanager import storage_messages as storing
-from flowyarn_engine.jobmanager.checkpoint_settings import JobCheckpointSettings
-from flowyarn_engine.jobmanager.failover import FixedDelay
-from flowyarn_engine.jobmanager.job_master import DEPLOYMENT_TIMER, RESTART_TIMER, JobMaster
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.jobmaster import job_messages as jobs
+from flowyarn_engine.jobmanager.jobmaster import storage_messages as storing
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import JobCheckpointSettings
+from flowyarn_engine.jobmanager.jobmaster.job_master import (
+    DEPLOYMENT_TIMER,
+    RESTART_TIMER,
+    JobMaster,
+)
+from flowyarn_engine.jobmanager.jobmaster.restart_strategy import FixedDelay
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer
 

@@ -15,7 +15,6 @@ import pytest
 from flowyarn.common import Encoder, Types, WatermarkStrategy
 from flowyarn.common.serialization import BulkWriterFactory
 from flowyarn.common.typeinfo import TypeInformation
-from flowyarn.connectors.files.filesystems import list_files
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.connectors.file_system import (
     BucketAssigner,
@@ -41,6 +40,7 @@ from flowyarn.datastream.formats.parquet import (
     ParquetBulkWriters,
     ParquetColumnarRowInputFormat,
 )
+from flowyarn.io.filesystems import list_files
 
 __all__ = ["test_files_become_one", "test_what_is_written_is_read"]
 

@@ -15,8 +15,8 @@ from pyarrow import orc, parquet
 from services import Service, service_folder
 
 from flowyarn.connectors.hive.storage import CLASSES
-from flowyarn.hadoop.metastore import Metastore, MetastoreSettings
-from flowyarn.hadoop.metastore_types import Column, Database, Partition, SerDe, Storage, Table
+from flowyarn.hadoop.metastore.client import Metastore, MetastoreSettings
+from flowyarn.hadoop.metastore.types import Column, Database, Partition, SerDe, Storage, Table
 
 #: What text files have for NULL, and between values.
 NULL, SEPARATOR = "\\N", "\x01"

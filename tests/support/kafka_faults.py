@@ -19,7 +19,6 @@ from processes import await_condition
 from standalone import StandaloneCluster
 
 from flowyarn.common import RestartStrategies, SimpleStringSchema, Types, WatermarkStrategy
-from flowyarn.connectors.discard import DiscardingSink
 from flowyarn.datastream import DataStream, StreamExecutionEnvironment
 from flowyarn.datastream.connectors.base import DeliveryGuarantee
 from flowyarn.datastream.connectors.kafka import (
@@ -30,6 +29,7 @@ from flowyarn.datastream.connectors.kafka import (
 )
 from flowyarn.datastream.functions import KeyedProcessFunction, RuntimeContext
 from flowyarn.datastream.state import ValueStateDescriptor
+from flowyarn.io.discard import DiscardingSink
 
 #: Records are `key:number`; each key is a partition of the input.
 KEYS = 3

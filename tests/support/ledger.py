@@ -14,9 +14,9 @@ from hadoop import User, wait_until
 
 #: The word that identifies each process in its command line.
 JVM = "com.anaconda.skein.ApplicationMaster"
-SUPERVISOR = "flowyarn_engine.entrypoint.yarn_supervisor"
-JOB_MANAGER = "flowyarn_engine.entrypoint.yarn_job_manager"
-TASK_MANAGER = "flowyarn_engine.entrypoint.yarn_task_manager"
+SUPERVISOR = "flowyarn_engine.entrypoint.yarn.supervisor"
+JOB_MANAGER = "flowyarn_engine.entrypoint.yarn.job_manager"
+TASK_MANAGER = "flowyarn_engine.entrypoint.yarn.task_manager"
 
 PROGRAM = """
 import sys

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from flowyarn.connectors.cdc.mysql.catalog import Catalog
-from flowyarn.connectors.cdc.mysql.reading import open_stream
+from flowyarn.connectors.cdc.mysql.open_binlog import open_stream
 from flowyarn.connectors.cdc.mysql.server import Server, query
 from flowyarn.connectors.cdc.mysql.snapshots import log_end
 

@@ -9,7 +9,7 @@ from typing import Any
 import psutil
 from deadline import DEADLINE_S
 
-from flowyarn_engine.taskmanager import zygote_client
+from flowyarn_engine.taskmanager.process import zygote_client
 
 
 def await_condition(

@@ -14,7 +14,7 @@ from pathlib import Path
 from socket import AF_UNIX
 from typing import Any
 
-from flowyarn.system.run_folder import socket_path
+from flowyarn.system.run_directory import socket_path
 
 
 class FakeCluster:

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from deadline import DEADLINE_S
 
-from flowyarn.formats import table as formats
 from flowyarn.table import connectors
+from flowyarn.table.formats import base as formats
 from flowyarn.version import __version__
 from tests.support.figures import import_circles
 
@@ -57,7 +57,7 @@ def test_layers_point_down() -> None:
         ),
         ("import flowyarn_engine.jobmanager.job_manager", {"pyarrow", "numpy", "skein"}),
         (
-            "from flowyarn_engine.checkpoint import coordinator, metadata, placement, retained",
+            "from flowyarn_engine.checkpoint import coordinator, metadata, state_assignment",
             {"pyarrow", "numpy", "cloudpickle", "fsspec"},
         ),
         ("import flowyarn_engine.entrypoint.minicluster", {"pyarrow", "numpy", "grpc", "skein"}),

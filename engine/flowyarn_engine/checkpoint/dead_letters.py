@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 from urllib.parse import quote_plus
 
-from flowyarn.connectors.files.filesystems import join
+from flowyarn.io.filesystems import join
 from flowyarn.system.ids import random_id
 from flowyarn_engine.checkpoint.files import PRIVATE, files_of
 

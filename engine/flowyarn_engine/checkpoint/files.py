@@ -15,8 +15,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import BinaryIO, Final, Protocol
 
-from flowyarn.connectors.files.filesystems import is_local, local_path, reading, writing
 from flowyarn.hadoop import hdfs
+from flowyarn.io.filesystems import is_local, local_path, reading, writing
 from flowyarn_engine.checkpoint.hdfs_files import HdfsFiles
 from flowyarn_engine.checkpoint.object_files import ObjectFiles
 

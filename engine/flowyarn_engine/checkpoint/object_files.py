@@ -6,9 +6,9 @@ from collections.abc import Callable
 from glob import has_magic
 from typing import Any, BinaryIO, Final, TypeVar
 
-from flowyarn.connectors.files.filesystems import join
 from flowyarn.errors import ClusterError
 from flowyarn.hadoop import hdfs
+from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint import remote
 
 #: Object stores have no folders. This empty file stands for an empty one, and `names` leaves it

@@ -8,7 +8,7 @@ from flowyarn_engine.checkpoint.metadata_pb2 import (
     CheckpointMetadata,
     OperatorMetadata,
 )
-from flowyarn_engine.checkpoint.placement import Placement, place
+from flowyarn_engine.checkpoint.state_assignment import Placement, place
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph, JobVertex, OperatorDescriptor
 

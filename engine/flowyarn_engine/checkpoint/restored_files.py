@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from flowyarn.connectors.files.filesystems import join
 from flowyarn.errors import FlowyarnError, StateError
+from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint.files import LocalFiles, copy_files, files_of
 from flowyarn_engine.checkpoint.shared import folder_beside, name_of
 

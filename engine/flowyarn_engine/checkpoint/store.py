@@ -4,7 +4,8 @@
                         chk-<n>/_metadata   complete, or not there
                         chk-<n>/_committed  all that it was to commit is committed
                         shared/             files of several checkpoints, see shared.py
-                        failed-calls/       left at the job's end, see jobmanager/failed_calls.py
+                        failed-calls/       left at the job's end, see
+                        jobmanager/storage/failed_call_store.py
 
 The leader's folder is made once, at the job's submission, and passed on by renaming it. Whatever
 appears in the job's folder is renamed out of it, whatever goes is renamed into it: the file system
@@ -21,8 +22,8 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from flowyarn.connectors.files.filesystems import join
 from flowyarn.errors import ClusterError
+from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint.files import PRIVATE, Files
 from flowyarn_engine.checkpoint.retained import StoredCheckpoint, superseded

@@ -7,7 +7,8 @@ end, holds nobody back.
 
 from __future__ import annotations
 
-from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP
+from flowyarn.common.time import NO_TIMESTAMP
+from flowyarn.records.batch import MAX_WATERMARK
 
 #: A source reader: the operator id of its source, and its subtask.
 Member = tuple[str, int]

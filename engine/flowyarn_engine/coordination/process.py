@@ -19,8 +19,12 @@ from flowyarn.errors import ClusterError, FlowyarnError
 from flowyarn_engine.coordination.host import DRAIN, OnEnd, OnMessage
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.link import BlobSource
-from flowyarn_engine.taskmanager.failures import failure_of
-from flowyarn_engine.taskmanager.slot_launcher import OutputSinks, ProcessLauncher, ProcessSlot
+from flowyarn_engine.taskmanager.failures.error_report import failure_of
+from flowyarn_engine.taskmanager.process.slot_launcher import (
+    OutputSinks,
+    ProcessLauncher,
+    ProcessSlot,
+)
 
 #: The module that a coordinator process runs.
 _MODULE: Final = "flowyarn_engine.coordination.runner"

@@ -24,14 +24,15 @@ from typing import Any, Final
 from flowyarn.datastream.operator_specs import OperatorBlob, SinkSpec, SourceSpec
 from flowyarn.errors import ClusterError
 from flowyarn.system import cloudpickle_io
-from flowyarn.system.standstill import watch
+from flowyarn.system.pause_detector import watch
 from flowyarn_engine.coordination.contract import CoordinatorContext, OperatorCoordinator
 from flowyarn_engine.coordination.host import CANCEL, DRAIN, SUSPEND, OnEnd, OnMessage
 from flowyarn_engine.operators.current_task import current
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.link import BlobSource
-from flowyarn_engine.taskmanager import slot_environment, task_logging
-from flowyarn_engine.taskmanager.failures import failure_of
+from flowyarn_engine.taskmanager.diagnostics import task_logging
+from flowyarn_engine.taskmanager.failures.error_report import failure_of
+from flowyarn_engine.taskmanager.process import slot_environment
 
 #: How long coordinators may take to close when their process ends (s).
 CLOSE_S: Final = 5.0
@@ -367,7 +368,7 @@ class CoordinatorRunner:
 
 def main(connection: socket.socket) -> int:
     """A coordinator process, freshly forked: serve jobs until told to stop, or orphaned."""
-    from flowyarn_engine.taskmanager.slot_process import ControlSocket, failed
+    from flowyarn_engine.taskmanager.process.slot_process import ControlSocket, failed
 
     control = ControlSocket(connection)
     first = control.receive()

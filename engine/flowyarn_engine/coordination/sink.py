@@ -17,9 +17,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from flowyarn.connectors.base import Committer, Sink
 from flowyarn.datastream.operator_specs import SinkSpec
-from flowyarn.system.standstill import before_writing
+from flowyarn.io.base import Committer, Sink
+from flowyarn.system.pause_detector import before_writing
 from flowyarn_engine.coordination.contract import OperatorCoordinator
 from flowyarn_engine.operators.sinks.operator import LAST, OF_STATE, sink_id
 from flowyarn_engine.rpc.attempts import is_later

@@ -13,14 +13,14 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from flowyarn.connectors.base import Source, SplitEnumerator
 from flowyarn.datastream.operator_specs import OperatorBlob, SourceSpec
+from flowyarn.io.base import Source, SplitEnumerator
 from flowyarn.records.batch import MAX_WATERMARK
 from flowyarn.system.clock import Clock, SystemClock
 from flowyarn.system.cloudpickle_io import dumps, loads
 from flowyarn_engine.coordination.alignment import AlignmentGroup
 from flowyarn_engine.coordination.contract import CoordinatorContext, OperatorCoordinator
-from flowyarn_engine.operators.mistakes import restoring
+from flowyarn_engine.operators.non_retryable import restoring
 from flowyarn_engine.operators.sources import events
 
 

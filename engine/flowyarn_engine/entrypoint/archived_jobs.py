@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from flowyarn.common.configuration import Configuration
-from flowyarn_engine.jobmanager.archivist import archive_folders, archived_jobs
+from flowyarn_engine.jobmanager.monitoring.archivist import archive_folders, archived_jobs
 
 
 def archived_overviews(configuration: Mapping[str, str]) -> dict[str, dict[str, Any]]:

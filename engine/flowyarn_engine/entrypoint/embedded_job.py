@@ -21,7 +21,7 @@ from flowyarn.system.termination import ending_in_order, is_wished
 
 if TYPE_CHECKING:
     from flowyarn_engine.entrypoint.minicluster import MiniCluster
-    from flowyarn_engine.jobmanager.views import JobView
+    from flowyarn_engine.jobmanager.monitoring.views import JobView
 
 #: How long one request for results waits on the cluster's side (s).
 COLLECT_WAIT_S: Final = 1.0

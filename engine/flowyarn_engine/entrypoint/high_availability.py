@@ -15,21 +15,21 @@ from typing import Final
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.config.file import find_config_dir
-from flowyarn.connectors.files.filesystems import (
+from flowyarn.errors import ClusterError, ConfigurationError
+from flowyarn.hadoop import hdfs
+from flowyarn.io.filesystems import (
     absolute,
     is_local,
     join,
     local_path,
     writing,
 )
-from flowyarn.errors import ClusterError, ConfigurationError
-from flowyarn.hadoop import hdfs
-from flowyarn.system.run_folder import own_folder
+from flowyarn.system.run_directory import own_folder
 from flowyarn_engine.checkpoint.files import files_of
-from flowyarn_engine.jobmanager.checkpoint_settings import DefaultStorage
-from flowyarn_engine.jobmanager.job_registry import JobRegistry
-from flowyarn_engine.jobmanager.job_store import JobStore
-from flowyarn_engine.jobmanager.kept_jobs import KeptJobs
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import DefaultStorage
+from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.storage.job_registry import JobRegistry
+from flowyarn_engine.jobmanager.storage.job_store import JobStore
 
 #: The name of the file that the leading JobManager locks, if the folder is on a local file system.
 _LOCK: Final = "lock"

@@ -15,16 +15,16 @@ from functools import partial
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.connectors.files.filesystems import join
 from flowyarn.errors import ConfigurationError, FlowyarnError
+from flowyarn.io.filesystems import join
 from flowyarn.system.clock import SystemClock
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.entrypoint.listening import rest_sockets
 from flowyarn_engine.entrypoint.process import announce_ready, log_file, run_process, secret_file
 from flowyarn_engine.entrypoint.rest_servers import rest_servers
-from flowyarn_engine.jobmanager.archive import Archive
-from flowyarn_engine.jobmanager.archivist import archive_folders, archived_jobs
 from flowyarn_engine.jobmanager.job_manager import JobManager
+from flowyarn_engine.jobmanager.monitoring.archive import Archive
+from flowyarn_engine.jobmanager.monitoring.archivist import archive_folders, archived_jobs
 from flowyarn_engine.rest.server import create_app
 from flowyarn_engine.rpc.auth import read_or_create_secret
 

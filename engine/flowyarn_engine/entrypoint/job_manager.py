@@ -29,7 +29,7 @@ from flowyarn.errors import (
 )
 from flowyarn.system.addresses import is_loopback
 from flowyarn.system.clock import SystemClock
-from flowyarn.system.run_folder import ADDRESS_FILES, socket_path
+from flowyarn.system.run_directory import ADDRESS_FILES, socket_path
 from flowyarn.system.text import printable
 from flowyarn.version import __version__
 from flowyarn_engine.checkpoint.store import NotLeaderError
@@ -63,20 +63,20 @@ from flowyarn_engine.entrypoint.rest_servers import (
     own_file,
     rest_servers,
 )
-from flowyarn_engine.jobmanager.archivist import Archivist
-from flowyarn_engine.jobmanager.checkpoint_settings import temporary_storage
 from flowyarn_engine.jobmanager.drivers.driver import WorkerDriver
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.jobmanager.kept_jobs import KeptJobs
-from flowyarn_engine.jobmanager.workers import WorkerSettings
-from flowyarn_engine.rest.archive_shapes import answers
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import temporary_storage
+from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
+from flowyarn_engine.jobmanager.resourcemanager.workers import WorkerSettings
+from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.rest.archive_responses import answers
 from flowyarn_engine.rest.server import create_app
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.auth import read_or_create_secret
 from flowyarn_engine.rpc.grpc_link import ControlServer
 from flowyarn_engine.rpc.zookeeper import LeaderAddress, is_elected
-from flowyarn_engine.taskmanager.output import tagged, to_stderr, to_stdout
-from flowyarn_engine.taskmanager.slot_launcher import OutputSinks, ProcessLauncher
+from flowyarn_engine.taskmanager.diagnostics.output import tagged, to_stderr, to_stdout
+from flowyarn_engine.taskmanager.process.slot_launcher import OutputSinks, ProcessLauncher
 
 logger = logging.getLogger("flowyarn_engine.entrypoint.job_manager")
 

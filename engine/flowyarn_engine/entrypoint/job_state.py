@@ -11,13 +11,13 @@ from typing import Final
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.connectors.files.filesystems import absolute, join
 from flowyarn.errors import FlowyarnError, StateError, UsageError
+from flowyarn.io.filesystems import absolute, join
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint.dead_letters import DeadLetterStore
 from flowyarn_engine.checkpoint.files import PRIVATE, LocalFiles, copy_files, files_of
 from flowyarn_engine.checkpoint.metadata_pb2 import KEYED, CheckpointMetadata, OperatorMetadata
-from flowyarn_engine.checkpoint.savepoint_folder import (
+from flowyarn_engine.checkpoint.savepoint_directory import (
     SAVEPOINT,
     SavepointFolder,
     files_in,
@@ -26,13 +26,13 @@ from flowyarn_engine.checkpoint.savepoint_folder import (
 from flowyarn_engine.checkpoint.shared import SHARED, folder_beside, needed_by
 from flowyarn_engine.checkpoint.store import CHECKPOINT
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
-from flowyarn_engine.jobmanager.checkpoint_settings import (
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
     checkpoint_settings,
     configured_dead_letter_directory,
     local_dead_letter_directory,
     temporary_storage,
 )
-from flowyarn_engine.jobmanager.failed_calls import (
+from flowyarn_engine.jobmanager.storage.failed_call_store import (
     BESIDE_CHECKPOINTS,
     archive_of,
     with_dead_letters,

@@ -2,7 +2,7 @@
 
 The node is gone with the leader's session, and whoever stands by makes it anew. ZooKeeper only
 chooses: what a leader can do that has lost its session, and does not know, is settled by the folder
-of the jobs (jobmanager/job_store.py).
+of the jobs (jobmanager/storage/job_store.py).
 """
 
 from __future__ import annotations

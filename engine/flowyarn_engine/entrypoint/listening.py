@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from flowyarn.common.configuration import Configuration
+from flowyarn.common.units import parse_ports
 from flowyarn.config import options
-from flowyarn.config.units import parse_ports
 from flowyarn.errors import ClusterError, ConfigurationError
 from flowyarn_engine.rest.listener import BACKLOG
 from flowyarn_engine.rpc.grpc_link import port_in_use

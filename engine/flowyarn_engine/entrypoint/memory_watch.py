@@ -11,7 +11,7 @@ from typing import Final
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn_engine.taskmanager.process_memory import tree_resident_bytes
+from flowyarn_engine.taskmanager.process.process_memory import tree_resident_bytes
 
 logger = logging.getLogger(__name__)
 

@@ -26,19 +26,23 @@ from flowyarn.version import __version__
 from flowyarn_engine.coordination.runner import ThreadCoordinatorHost
 from flowyarn_engine.entrypoint.embedded_job import EmbeddedJobClient
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.jobmanager.views import JobView
+from flowyarn_engine.jobmanager.monitoring.views import JobView
 from flowyarn_engine.rpc import auth
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.link import JobManagerLink, connect_in_process
 from flowyarn_engine.rpc.versions import PROTOCOL_VERSION, PYTHON_VERSION
-from flowyarn_engine.taskmanager import slot_environment
-from flowyarn_engine.taskmanager.in_process import InProcessLauncher
-from flowyarn_engine.taskmanager.output import to_stderr, to_stdout
+from flowyarn_engine.taskmanager.diagnostics.output import to_stderr, to_stdout
+from flowyarn_engine.taskmanager.diagnostics.task_logging import take_sent
+from flowyarn_engine.taskmanager.process import slot_environment
+from flowyarn_engine.taskmanager.process.in_process import InProcessLauncher
+from flowyarn_engine.taskmanager.process.slot_launcher import (
+    OutputSinks,
+    ProcessLauncher,
+    SlotLauncher,
+)
 from flowyarn_engine.taskmanager.settings import TaskManagerSettings
-from flowyarn_engine.taskmanager.slot_launcher import OutputSinks, ProcessLauncher, SlotLauncher
 from flowyarn_engine.taskmanager.slots import COMPLETION_MS_MAX
 from flowyarn_engine.taskmanager.task_executor import TaskExecutor
-from flowyarn_engine.taskmanager.task_logging import take_sent
 
 if TYPE_CHECKING:
     from flowyarn_engine.graph import BuiltJob

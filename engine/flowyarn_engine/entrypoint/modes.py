@@ -14,13 +14,13 @@ from typing import Any, Final, Protocol
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import ClusterError
-from flowyarn.hadoop.application_folder import JOB_FILE, SECRET_FILE, JobResult
+from flowyarn.hadoop.application_directory import JOB_FILE, SECRET_FILE, JobResult
 from flowyarn_engine.entrypoint.specification import Specification
 from flowyarn_engine.graph.job_file import has_collect_sink, read_job
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.jobmanager.views import JobView
-from flowyarn_engine.rest.shapes import execution_result
-from flowyarn_engine.taskmanager.output import OutputPump, to_stderr, to_stdout
+from flowyarn_engine.jobmanager.monitoring.views import JobView
+from flowyarn_engine.rest.job_responses import execution_result
+from flowyarn_engine.taskmanager.diagnostics.output import OutputPump, to_stderr, to_stdout
 
 #: An attached client that has sent no request for this long (s) counts as gone.
 CLIENT_PATIENCE_S: Final = 10.0
@@ -29,7 +29,7 @@ PROGRAM_GRACE_S: Final = 2.0
 #: Error texts for YARN are cut to this length, since YARN keeps diagnostics in memory.
 DIAGNOSTICS_CHARS_MAX: Final = 8_000
 
-_PROGRAM_MODULE: Final = "flowyarn.deployment.driver"
+_PROGRAM_MODULE: Final = "flowyarn.deployment.program.driver"
 
 
 @dataclass(frozen=True)

@@ -26,9 +26,9 @@ from flowyarn.config.file import LOGGING_FILE, find_config_dir, load_configurati
 from flowyarn.errors import ConfigurationError, FlowyarnError
 from flowyarn.system.standard_streams import say
 from flowyarn.system.user import user_name
-from flowyarn_engine.taskmanager import log_handlers
-from flowyarn_engine.taskmanager.output import rotate_standard_streams
-from flowyarn_engine.taskmanager.task_logging import (
+from flowyarn_engine.taskmanager.diagnostics import log_handlers
+from flowyarn_engine.taskmanager.diagnostics.output import rotate_standard_streams
+from flowyarn_engine.taskmanager.diagnostics.task_logging import (
     FILE_VARIABLE,
     LEVEL_VARIABLE,
     ROTATION_VARIABLE,

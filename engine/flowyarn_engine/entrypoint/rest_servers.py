@@ -18,7 +18,7 @@ from flowyarn.common.config_options import ConfigOption
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.system.addresses import is_loopback
-from flowyarn.system.run_folder import page_file, socket_path
+from flowyarn.system.run_directory import page_file, socket_path
 from flowyarn_engine.entrypoint.encryption import rest_encryption
 from flowyarn_engine.entrypoint.listening import unix_socket
 from flowyarn_engine.rest.listener import RestServer

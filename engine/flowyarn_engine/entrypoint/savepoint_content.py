@@ -11,13 +11,13 @@ import logging
 from collections.abc import Iterator
 from typing import Any
 
-from flowyarn.connectors.files.filesystems import join
 from flowyarn.errors import FlowyarnError, StateError
+from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint import sections
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.checkpoint.metadata_pb2 import KEYED, OperatorMetadata, StateSection
 from flowyarn_engine.checkpoint.restore import Restore
-from flowyarn_engine.checkpoint.savepoint_folder import find_savepoint
+from flowyarn_engine.checkpoint.savepoint_directory import find_savepoint
 from flowyarn_engine.graph.job_graph_pb2 import Environment, JobGraph
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.pickled_names import references_in

@@ -11,7 +11,7 @@ from typing import Any
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterError
-from flowyarn.hadoop.application_folder import APPLICATION_FILE
+from flowyarn.hadoop.application_directory import APPLICATION_FILE
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -19,7 +19,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterError
 from flowyarn.system.addresses import is_loopback
-from flowyarn.system.run_folder import socket_path
+from flowyarn.system.run_directory import socket_path
 from flowyarn.version import __version__
 from flowyarn_engine.entrypoint.encryption import ANYWHERE, internal_certificates
 from flowyarn_engine.entrypoint.process import (
@@ -33,11 +33,11 @@ from flowyarn_engine.rpc import grpc_link
 from flowyarn_engine.rpc.auth import read_or_create_secret
 from flowyarn_engine.rpc.versions import PROTOCOL_VERSION, PYTHON_VERSION
 from flowyarn_engine.rpc.zookeeper import find_leader, is_elected
-from flowyarn_engine.taskmanager.output import tagged, to_stderr, to_stdout
+from flowyarn_engine.taskmanager.diagnostics.output import tagged, to_stderr, to_stdout
+from flowyarn_engine.taskmanager.diagnostics.task_logging import job_tag
+from flowyarn_engine.taskmanager.process.slot_launcher import OutputSinks, ProcessLauncher
 from flowyarn_engine.taskmanager.settings import TaskManagerSettings
-from flowyarn_engine.taskmanager.slot_launcher import OutputSinks, ProcessLauncher
 from flowyarn_engine.taskmanager.task_executor import TaskExecutor
-from flowyarn_engine.taskmanager.task_logging import job_tag
 
 logger = logging.getLogger(__name__)
 

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.expressions.of_function import NoExpression
-from flowyarn_engine.functions.facts import EXPRESSIVE, step_expression
+from flowyarn.expressions.from_function import NoExpression
+from flowyarn_engine.functions.properties import EXPRESSIVE, step_expression
 
 if TYPE_CHECKING:
     from flowyarn_engine.graph.stream_graph import StreamGraph

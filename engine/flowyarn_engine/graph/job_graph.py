@@ -31,7 +31,7 @@ from flowyarn.datastream.transformations import (
     is_bounded,
 )
 from flowyarn.errors import ProgramError
-from flowyarn_engine.functions.facts import facts_of
+from flowyarn_engine.functions.properties import facts_of
 from flowyarn_engine.graph import job_graph_pb2 as pb
 from flowyarn_engine.graph.chaining import Chain, build_chains
 from flowyarn_engine.graph.declared_types import (

@@ -23,15 +23,17 @@ from flowyarn.system.clock import Clock
 from flowyarn_engine.checkpoint.messages import Savepoint
 from flowyarn_engine.coordination.host import CoordinatorFactory, CoordinatorHosts
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
-from flowyarn_engine.jobmanager import control_plane as cp
-from flowyarn_engine.jobmanager import dispatcher as dispatching
-from flowyarn_engine.jobmanager import job_messages as jm
-from flowyarn_engine.jobmanager import views
-from flowyarn_engine.jobmanager import workers as working
-from flowyarn_engine.jobmanager.archive import Archive
-from flowyarn_engine.jobmanager.archivist import Archivist
-from flowyarn_engine.jobmanager.blob_store import BlobStore
-from flowyarn_engine.jobmanager.checkpoint_settings import (
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.control import dispatcher as dispatching
+from flowyarn_engine.jobmanager.control.command_log import log_command
+from flowyarn_engine.jobmanager.control.control_plane import ControlPlane
+from flowyarn_engine.jobmanager.control.expected_slots import ExpectedSlots
+from flowyarn_engine.jobmanager.drivers.driver import WorkerDriver
+from flowyarn_engine.jobmanager.drivers.worker_events import WorkerEvents
+from flowyarn_engine.jobmanager.job_recovery import JobRecovery
+from flowyarn_engine.jobmanager.job_termination import JobEnds
+from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
     DefaultStorage,
     JobCheckpointSettings,
     checkpoint_settings,
@@ -39,23 +41,21 @@ from flowyarn_engine.jobmanager.checkpoint_settings import (
     set_dead_letter_options,
     temporary_storage,
 )
-from flowyarn_engine.jobmanager.command_log import log_command
-from flowyarn_engine.jobmanager.control_plane import ControlPlane
-from flowyarn_engine.jobmanager.drivers.driver import WorkerDriver
-from flowyarn_engine.jobmanager.drivers.worker_events import WorkerEvents
-from flowyarn_engine.jobmanager.expected_slots import ExpectedSlots
-from flowyarn_engine.jobmanager.failed_calls import FailedCalls
-from flowyarn_engine.jobmanager.job_ends import JobEnds
-from flowyarn_engine.jobmanager.job_recovery import JobRecovery
-from flowyarn_engine.jobmanager.job_storages import JobStorages
-from flowyarn_engine.jobmanager.kept_jobs import KeptJobs
+from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageAnswer
+from flowyarn_engine.jobmanager.monitoring import views
+from flowyarn_engine.jobmanager.monitoring.archive import Archive
+from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
 from flowyarn_engine.jobmanager.operations import Operations
 from flowyarn_engine.jobmanager.profiles import Profiles
-from flowyarn_engine.jobmanager.result_delivery import ResultDelivery
+from flowyarn_engine.jobmanager.resourcemanager import workers as working
+from flowyarn_engine.jobmanager.results.delivery import ResultDelivery
 from flowyarn_engine.jobmanager.savepoints import Savepoints
-from flowyarn_engine.jobmanager.scaling import Scaling
+from flowyarn_engine.jobmanager.scaling_controller import Scaling
 from flowyarn_engine.jobmanager.settings import restart_strategy, settings
-from flowyarn_engine.jobmanager.storage_messages import StorageAnswer
+from flowyarn_engine.jobmanager.storage.blob_store import BlobStore
+from flowyarn_engine.jobmanager.storage.failed_call_store import FailedCalls
+from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.storage.job_storages import JobStorages
 from flowyarn_engine.jobmanager.task_manager_connections import TaskManagerConnections
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, failure

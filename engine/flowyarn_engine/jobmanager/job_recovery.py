@@ -11,16 +11,16 @@ from flowyarn.config import options
 from flowyarn.errors import FlowyarnError
 from flowyarn_engine.checkpoint.retained import goes_on_from
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
-from flowyarn_engine.jobmanager import control_plane as cp
-from flowyarn_engine.jobmanager.archive import Archive
-from flowyarn_engine.jobmanager.archive import read as read_archive
-from flowyarn_engine.jobmanager.blob_store import BlobStore
-from flowyarn_engine.jobmanager.checkpoint_settings import JobCheckpointSettings
-from flowyarn_engine.jobmanager.dispatcher import Dispatcher
-from flowyarn_engine.jobmanager.job_messages import JobEnd, Recovered
-from flowyarn_engine.jobmanager.job_storages import JobStorages
-from flowyarn_engine.jobmanager.job_store import StoredJob
-from flowyarn_engine.jobmanager.kept_jobs import KeptJobs
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.control.dispatcher import Dispatcher
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import JobCheckpointSettings
+from flowyarn_engine.jobmanager.jobmaster.job_messages import JobEnd, Recovered
+from flowyarn_engine.jobmanager.monitoring.archive import Archive
+from flowyarn_engine.jobmanager.monitoring.archive import read as read_archive
+from flowyarn_engine.jobmanager.storage.blob_store import BlobStore
+from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.storage.job_storages import JobStorages
+from flowyarn_engine.jobmanager.storage.job_store import StoredJob
 from flowyarn_engine.rpc.commands import failure
 
 logger = logging.getLogger(__name__)

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from typing import Final
 
 from flowyarn.errors import ClusterError, StateError
-from flowyarn_engine.jobmanager.job_master import JobMaster
-from flowyarn_engine.jobmanager.open_requests import OpenRequests
-from flowyarn_engine.jobmanager.states import ExecutionState
+from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
+from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
+from flowyarn_engine.jobmanager.pending_requests import OpenRequests
 from flowyarn_engine.rpc import control_pb2 as pb
 
 #: How much longer than the profile itself an answer may take (s).

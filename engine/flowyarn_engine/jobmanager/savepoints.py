@@ -10,13 +10,13 @@ from typing import Final
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn.config import options
-from flowyarn.connectors.files.filesystems import absolute, join
 from flowyarn.errors import ClusterError, ConfigurationError, StateError
+from flowyarn.io.filesystems import absolute, join
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.checkpoint.messages import Savepoint, SavepointEnded
-from flowyarn_engine.checkpoint.savepoint_folder import SAVEPOINT, SavepointFolder
+from flowyarn_engine.checkpoint.savepoint_directory import SAVEPOINT, SavepointFolder
 from flowyarn_engine.checkpoint.store import METADATA
-from flowyarn_engine.jobmanager.job_master import JobMaster
+from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 
 #: The name of a savepoint's folder has this many digits of the job's id, and this many random ones,
 #: as in Flink.

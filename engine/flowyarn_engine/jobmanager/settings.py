@@ -9,16 +9,16 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ConfigurationError
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
-from flowyarn_engine.jobmanager.autoscaler import AutoscalerSettings
-from flowyarn_engine.jobmanager.control_plane import Settings
-from flowyarn_engine.jobmanager.failover import (
+from flowyarn_engine.jobmanager.control.control_plane import Settings
+from flowyarn_engine.jobmanager.jobmaster.restart_strategy import (
     ExponentialDelay,
     FailureRate,
     FixedDelay,
     NoRestart,
     RestartStrategy,
 )
-from flowyarn_engine.jobmanager.workers import WorkerSettings
+from flowyarn_engine.jobmanager.resourcemanager.workers import WorkerSettings
+from flowyarn_engine.jobmanager.scaling.autoscaler import AutoscalerSettings
 
 
 def settings(configuration: Configuration, workers: WorkerSettings | None = None) -> Settings:

@@ -10,10 +10,10 @@ from collections.abc import Callable
 from typing import Final
 
 from flowyarn.errors import ClusterError
-from flowyarn_engine.jobmanager import control_plane as cp
-from flowyarn_engine.jobmanager.control_plane import ControlPlane
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.control.control_plane import ControlPlane
 from flowyarn_engine.jobmanager.drivers.driver import WorkerDriver
-from flowyarn_engine.jobmanager.open_requests import OpenRequests
+from flowyarn_engine.jobmanager.pending_requests import OpenRequests
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.link import TaskManagerLink
 

@@ -27,7 +27,7 @@ from flowyarn.common.types import Row
 from flowyarn.errors import TypeMismatchError
 from flowyarn.records.batch import KeyNumbers
 from flowyarn.system.text import short
-from flowyarn_engine.keys.usable import usable
+from flowyarn_engine.keys.validation import usable
 
 if TYPE_CHECKING:
     import numpy as np

@@ -16,8 +16,8 @@ from typing import Any, Final, Protocol
 from flowyarn.errors import FlowyarnError
 from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.network.batch_buffer import approximate_bytes
+from flowyarn_engine.network.buffer_debloater import Pace
 from flowyarn_engine.network.elements import Element
-from flowyarn_engine.network.pace import Pace
 
 #: A local channel holds at most this many rows: one full batch. Its consumer still finds it in the
 #: processor's cache, which more rows would have to share with the state.

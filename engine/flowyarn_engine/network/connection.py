@@ -23,13 +23,13 @@ from typing import Any, Final
 
 from flowyarn.errors import ClusterError, FlowyarnError
 from flowyarn_engine.network import codec
+from flowyarn_engine.network.buffer_debloater import Pace
 from flowyarn_engine.network.channels import Outgoing, ignore
 from flowyarn_engine.network.codec import Decoder, Encoder, Frame
 from flowyarn_engine.network.credit import INITIAL_BYTES, ReceiveCredit, SendCredit
 from flowyarn_engine.network.elements import Element
 from flowyarn_engine.network.handshake import Identity
 from flowyarn_engine.network.io_loop import IoLoop
-from flowyarn_engine.network.pace import Pace
 from flowyarn_engine.network.producers import ChannelKey
 from flowyarn_engine.network.shared_memory import PAYLOAD_BYTES_MIN, BorrowedBlocks, LentBlocks
 from flowyarn_engine.network.tls_socket import TlsSocket

@@ -12,9 +12,9 @@ from collections import deque
 from collections.abc import Callable, Sequence
 
 from flowyarn.records.batch import RecordBatch
+from flowyarn_engine.network.buffer_debloater import Pace
 from flowyarn_engine.network.channels import InputChannel, ignore
 from flowyarn_engine.network.elements import Element
-from flowyarn_engine.network.pace import Pace
 
 
 class ChannelInputGate:

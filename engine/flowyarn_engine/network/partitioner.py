@@ -19,6 +19,7 @@ from contextlib import AbstractContextManager
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from flowyarn.common.fields import column_indices, has_field, reader
 from flowyarn.datastream.transformations import (
     FieldKey,
     FieldSelector,
@@ -30,8 +31,7 @@ from flowyarn.datastream.transformations import (
 )
 from flowyarn.errors import ProgramError, TypeMismatchError
 from flowyarn.records.batch import KeyNumbers, RecordBatch
-from flowyarn.records.fields import column_indices, has_field, reader
-from flowyarn_engine.keys.usable import usable_of
+from flowyarn_engine.keys.validation import usable_of
 
 if TYPE_CHECKING:
     import numpy as np

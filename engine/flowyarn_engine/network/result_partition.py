@@ -18,9 +18,9 @@ from typing import Final
 from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import Clock
 from flowyarn_engine.network.batch_buffer import BatchBuffer
+from flowyarn_engine.network.buffer_debloater import ROWS_MAX
 from flowyarn_engine.network.channels import Outgoing, OutputChannel, Sink, ignore
 from flowyarn_engine.network.elements import ControlElement, Element, Watermark
-from flowyarn_engine.network.pace import ROWS_MAX
 from flowyarn_engine.network.partitioner import BroadcastPartitioner, Partitioner
 
 #: Full batches of rows are sent together when they have this many rows: a write that wakes the

@@ -9,8 +9,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.operator_specs import OperatorBlob
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.graph.job_graph_pb2 import OperatorDescriptor
 from flowyarn_engine.network.elements import ResultPartition, StreamStatus, Watermark
 from flowyarn_engine.operators.conversion import OutputConverter, Warn

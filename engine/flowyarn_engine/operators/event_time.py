@@ -14,14 +14,15 @@ from math import isfinite
 from operator import itemgetter
 from typing import Any, Final
 
+from flowyarn.common.fields import has_field, reader
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.watermark_strategy import (
     FieldTimestampAssigner,
     NoWatermarksGenerator,
     WatermarkStrategy,
 )
 from flowyarn.errors import ProgramError
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
-from flowyarn.records.fields import has_field, reader
+from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import Clock
 from flowyarn.system.text import short
 
@@ -248,7 +249,7 @@ def _timestamps_of_column(batch: RecordBatch, field: int | str) -> array[int] | 
     import numpy as np
     import pyarrow as pa
 
-    from flowyarn.records.fields import column_indices
+    from flowyarn.common.fields import column_indices
 
     columns = batch.columns()
     column = columns.column(column_indices(columns.schema, (field,))[0])

@@ -40,7 +40,7 @@ _MODULES = {
     "CoFlatMapSpec": "functions.co_process",
     "CoProcessSpec": "functions.co_process",
     "BroadcastProcessSpec": "functions.broadcast",
-    "WindowSpec": "windows.choice",
+    "WindowSpec": "windows.factory",
     "WindowJoinSpec": "windows.join",
     "WindowTablesSpec": "windows.tables",
     "IntervalJoinSpec": "functions.interval_join",

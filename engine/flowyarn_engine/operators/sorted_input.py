@@ -19,8 +19,9 @@ from operator import itemgetter, ne
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.configuration import Configuration
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.config import options
-from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn_engine.keys.groups import encode_key
 from flowyarn_engine.network.batch_buffer import approximate_bytes
 from flowyarn_engine.operators.sorted_runs import Block, SortedRuns

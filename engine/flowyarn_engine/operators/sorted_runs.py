@@ -19,7 +19,7 @@ from typing import IO, Any, Final, NamedTuple
 from flowyarn.errors import OutputError
 from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.keys.groups import encode_key
-from flowyarn_engine.keys.usable import PLAIN_KEYS, usable
+from flowyarn_engine.keys.validation import PLAIN_KEYS, usable
 from flowyarn_engine.network.codec import ROWS, Decoder, encode_rows
 
 _INPUT: Final = itemgetter(0)

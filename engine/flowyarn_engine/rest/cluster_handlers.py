@@ -16,15 +16,15 @@ from flowyarn.config import options
 from flowyarn.config.check import hide_secrets
 from flowyarn.version import __version__
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.jobmanager.views import TaskManagerView
-from flowyarn_engine.rest import cluster_shapes, logs, metrics, prometheus
+from flowyarn_engine.jobmanager.monitoring.views import TaskManagerView
+from flowyarn_engine.rest import cluster_responses, logs, metrics, prometheus
 from flowyarn_engine.rest.access import may_act
 from flowyarn_engine.rest.requests import RestError, combined_metrics, listed, wanted_metrics
 from flowyarn_engine.rest.responses import JSONResponse
 from flowyarn_engine.rpc import control_pb2 as pb
-from flowyarn_engine.taskmanager.log_files import answer_log_request
-from flowyarn_engine.taskmanager.process_memory import resident_bytes
-from flowyarn_engine.taskmanager.thread_dump import thread_infos
+from flowyarn_engine.taskmanager.diagnostics.log_files import answer_log_request
+from flowyarn_engine.taskmanager.diagnostics.thread_dump import thread_infos
+from flowyarn_engine.taskmanager.process.process_memory import resident_bytes
 
 
 class ClusterHandlers:
@@ -74,7 +74,7 @@ class ClusterHandlers:
 
     async def overview(self, _: Request) -> Response:
         """The cluster in numbers."""
-        return JSONResponse(cluster_shapes.overview(self._jobs.overview(), __version__))
+        return JSONResponse(cluster_responses.overview(self._jobs.overview(), __version__))
 
     async def prometheus(self, _: Request) -> Response:
         """All metrics of the cluster, as Prometheus reads them."""
@@ -111,11 +111,11 @@ class ClusterHandlers:
 
     async def job_manager_environment(self, _: Request) -> Response:
         """What this process runs on."""
-        return JSONResponse(cluster_shapes.environment())
+        return JSONResponse(cluster_responses.environment())
 
     async def job_manager_threads(self, _: Request) -> Response:
         """What this process's threads are at."""
-        return JSONResponse(cluster_shapes.thread_dump(thread_infos()))
+        return JSONResponse(cluster_responses.thread_dump(thread_infos()))
 
     async def job_manager_metrics(self, request: Request) -> Response:
         """The JobManager's metrics."""
@@ -129,7 +129,7 @@ class ClusterHandlers:
     async def job_manager_logs(self, _: Request) -> Response:
         """The files in this process's log folder."""
         chunk = answer_log_request(pb.LogRequest(list=True), self._log_folder)
-        return JSONResponse(cluster_shapes.log_list(chunk))
+        return JSONResponse(cluster_responses.log_list(chunk))
 
     async def job_manager_named_log(self, request: Request) -> Response:
         """The end of one of them."""
@@ -157,7 +157,8 @@ class ClusterHandlers:
     async def task_managers(self, _: Request) -> Response:
         """Every TaskManager."""
         managers = [
-            cluster_shapes.task_manager(task_manager) for task_manager in self._jobs.task_managers()
+            cluster_responses.task_manager(task_manager)
+            for task_manager in self._jobs.task_managers()
         ]
         return JSONResponse({"taskmanagers": managers})
 
@@ -173,7 +174,7 @@ class ClusterHandlers:
 
     async def task_manager(self, request: Request) -> Response:
         """A TaskManager and its slots."""
-        return JSONResponse(cluster_shapes.task_manager_details(self._task_manager(request)))
+        return JSONResponse(cluster_responses.task_manager_details(self._task_manager(request)))
 
     async def task_manager_metrics(self, request: Request) -> Response:
         """A TaskManager's metrics."""
@@ -183,12 +184,12 @@ class ClusterHandlers:
     async def task_manager_threads(self, request: Request) -> Response:
         """What a TaskManager's threads are at; its slots are processes of their own."""
         chunk = await self._jobs.connections.threads(self._task_manager(request).id)
-        return JSONResponse(cluster_shapes.thread_dump(json.loads(chunk.data)))
+        return JSONResponse(cluster_responses.thread_dump(json.loads(chunk.data)))
 
     async def task_manager_logs(self, request: Request) -> Response:
         """The files in a TaskManager's log folder."""
         chunk = await self._jobs.connections.log(self._task_manager(request).id)
-        return JSONResponse(cluster_shapes.log_list(chunk))
+        return JSONResponse(cluster_responses.log_list(chunk))
 
     async def task_manager_named_log(self, request: Request) -> Response:
         """The end of one of them."""

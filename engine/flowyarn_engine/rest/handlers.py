@@ -26,10 +26,15 @@ from flowyarn.errors import ClusterError, JobNotFoundError
 from flowyarn_engine.checkpoint.history import CheckpointRecord
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.graph.job_file import write_job
-from flowyarn_engine.jobmanager.failed_calls import archive_of
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.jobmanager.views import AttemptView, CheckpointsView, JobView, VertexView
-from flowyarn_engine.rest import checkpoint_shapes, metrics, shapes
+from flowyarn_engine.jobmanager.monitoring.views import (
+    AttemptView,
+    CheckpointsView,
+    JobView,
+    VertexView,
+)
+from flowyarn_engine.jobmanager.storage.failed_call_store import archive_of
+from flowyarn_engine.rest import checkpoint_responses, job_responses, metrics
 from flowyarn_engine.rest.access import Endpoint, taker_of
 from flowyarn_engine.rest.requests import (
     RestError,
@@ -84,7 +89,11 @@ class JobHandlers:
         archives = self._jobs.archives
         return [
             *(one.overview for one in archives.values()),
-            *(shapes.job_summary(job) for job in self._jobs.jobs() if job.id not in archives),
+            *(
+                job_responses.job_summary(job)
+                for job in self._jobs.jobs()
+                if job.id not in archives
+            ),
         ]
 
     def or_archived(self, endpoint: Endpoint) -> Endpoint:
@@ -180,7 +189,7 @@ class JobHandlers:
 
     async def job(self, request: Request) -> Response:
         """All about a job."""
-        return JSONResponse(shapes.job_details(self._job(request)))
+        return JSONResponse(job_responses.job_details(self._job(request)))
 
     async def cancel(self, request: Request) -> Response:
         """End a job now (`mode=cancel`, the default)."""
@@ -209,15 +218,15 @@ class JobHandlers:
 
     async def trends(self, request: Request) -> Response:
         """The last hour of a job."""
-        return JSONResponse(shapes.trends(self._job(request)))
+        return JSONResponse(job_responses.trends(self._job(request)))
 
     async def plan(self, request: Request) -> Response:
         """A job's plan."""
-        return JSONResponse({"plan": shapes.plan(self._job(request))})
+        return JSONResponse({"plan": job_responses.plan(self._job(request))})
 
     async def job_config(self, request: Request) -> Response:
         """How a job was configured."""
-        return JSONResponse(shapes.job_config(self._job(request), self._configuration))
+        return JSONResponse(job_responses.job_config(self._job(request), self._configuration))
 
     async def client_heartbeat(self, request: Request) -> Response:
         """A job's client lives. (Flink's clients say until when; their clocks are not ours.)"""
@@ -234,12 +243,12 @@ class JobHandlers:
             return JSONResponse({"status": {"id": "IN_PROGRESS"}})
         job = self._job(request)
         self._jobs.results.end_fetched(job.id)
-        return JSONResponse(shapes.execution_result(job))
+        return JSONResponse(job_responses.execution_result(job))
 
     async def exceptions(self, request: Request) -> Response:
         """What failed in a job."""
         wanted = number(request, "maxExceptions", EXCEPTIONS_MAX)
-        return JSONResponse(shapes.exceptions(self._job(request), wanted))
+        return JSONResponse(job_responses.exceptions(self._job(request), wanted))
 
     async def accumulators(self, request: Request) -> Response:
         """A job's accumulators: there are none in the DataStream API."""
@@ -267,24 +276,24 @@ class JobHandlers:
 
     async def checkpoints(self, request: Request) -> Response:
         """A job's checkpoints: how many, the newest, and how long they take."""
-        return JSONResponse(checkpoint_shapes.statistics(self._job(request).checkpoints))
+        return JSONResponse(checkpoint_responses.statistics(self._job(request).checkpoints))
 
     async def checkpoints_config(self, request: Request) -> Response:
         """How a job's checkpoints are configured."""
-        return JSONResponse(checkpoint_shapes.config(self._job(request)))
+        return JSONResponse(checkpoint_responses.config(self._job(request)))
 
     async def checkpoint(self, request: Request) -> Response:
         """One of the newest checkpoints, by vertex."""
         job = self._job(request)
         checkpoints, record = self._checkpoint(request, job)
-        return JSONResponse(checkpoint_shapes.details(checkpoints, record, job))
+        return JSONResponse(checkpoint_responses.details(checkpoints, record, job))
 
     async def checkpoint_subtasks(self, request: Request) -> Response:
         """What a checkpoint took in each subtask of a vertex."""
         job, vertex = self._vertex(request)
         _, record = self._checkpoint(request, job)
-        parts = checkpoint_shapes.parts_of(record, job, vertex)
-        return JSONResponse(checkpoint_shapes.subtasks(record, parts))
+        parts = checkpoint_responses.parts_of(record, job, vertex)
+        return JSONResponse(checkpoint_responses.subtasks(record, parts))
 
     async def collect(self, request: Request) -> Response:
         """Results of a collecting sink from a position on, each chunk behind its length."""
@@ -308,7 +317,7 @@ class JobHandlers:
     async def vertex(self, request: Request) -> Response:
         """A vertex with its subtasks."""
         job, vertex = self._vertex(request)
-        return JSONResponse(shapes.vertex_details(vertex, job.now_ms))
+        return JSONResponse(job_responses.vertex_details(vertex, job.now_ms))
 
     async def vertex_accumulators(self, request: Request) -> Response:
         """A vertex's accumulators: none."""
@@ -318,22 +327,22 @@ class JobHandlers:
     async def subtask_times(self, request: Request) -> Response:
         """When the subtasks entered which state."""
         job, vertex = self._vertex(request)
-        return JSONResponse(shapes.subtask_times(vertex, job.now_ms))
+        return JSONResponse(job_responses.subtask_times(vertex, job.now_ms))
 
     async def vertex_task_managers(self, request: Request) -> Response:
         """The subtasks by TaskManager."""
         job, vertex = self._vertex(request)
-        return JSONResponse(shapes.vertex_task_managers(vertex, job.now_ms))
+        return JSONResponse(job_responses.vertex_task_managers(vertex, job.now_ms))
 
     async def back_pressure(self, request: Request) -> Response:
         """How much the subtasks wait for room."""
         job, vertex = self._vertex(request)
-        return JSONResponse(shapes.back_pressure(vertex, job.now_ms))
+        return JSONResponse(job_responses.back_pressure(vertex, job.now_ms))
 
     async def watermarks(self, request: Request) -> Response:
         """The subtasks' input watermarks."""
         _, vertex = self._vertex(request)
-        return JSONResponse(shapes.watermarks(vertex))
+        return JSONResponse(job_responses.watermarks(vertex))
 
     async def vertex_metrics(self, request: Request) -> Response:
         """Metrics as `<subtask>.<name>`."""
@@ -360,11 +369,11 @@ class JobHandlers:
     async def subtask_accumulators(self, request: Request) -> Response:
         """The subtasks' accumulators: none."""
         _, vertex = self._vertex(request)
-        return JSONResponse(shapes.subtask_accumulators(vertex))
+        return JSONResponse(job_responses.subtask_accumulators(vertex))
 
     async def attempt_accumulators(self, request: Request) -> Response:
         """An attempt's accumulators: none."""
-        return JSONResponse(shapes.attempt_accumulators(self._attempt(request)))
+        return JSONResponse(job_responses.attempt_accumulators(self._attempt(request)))
 
     async def flame_graph(self, request: Request) -> Response:
         """Flink's word for flame graphs that are switched off."""
@@ -373,7 +382,7 @@ class JobHandlers:
 
     async def subtask(self, request: Request) -> Response:
         """A subtask's current attempt."""
-        return JSONResponse(shapes.attempt(self._attempt(request)))
+        return JSONResponse(job_responses.attempt(self._attempt(request)))
 
     async def subtask_metrics(self, request: Request) -> Response:
         """A subtask's metrics."""

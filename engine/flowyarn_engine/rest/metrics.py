@@ -12,7 +12,7 @@ from typing import Any
 from flowyarn.common.job_status import JobStatus
 from flowyarn.records.batch import MAX_WATERMARK
 from flowyarn_engine.checkpoint.history import CheckpointHistory
-from flowyarn_engine.jobmanager.views import (
+from flowyarn_engine.jobmanager.monitoring.views import (
     AttemptView,
     ClusterView,
     JobSummary,

@@ -16,7 +16,7 @@ from starlette.responses import Response
 from flowyarn.errors import FlowyarnError
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.keys.groups import MAX_PARALLELISM_MAX
-from flowyarn_engine.rest import profile_shapes
+from flowyarn_engine.rest import profile_responses
 from flowyarn_engine.rest.requests import RestError, fields_of, number
 from flowyarn_engine.rest.responses import JSONResponse
 
@@ -91,7 +91,7 @@ class OperationHandlers:
     async def _profile(self, job_id: str, duration_ms: int, vertex_id: str | None) -> Json:
         answers = await self._jobs.profiles.take(job_id, duration_ms, vertex_id)
         job = self._jobs.job_details(job_id)
-        tree = profile_shapes.flame_graph(job, answers, vertex_id)
+        tree = profile_responses.flame_graph(job, answers, vertex_id)
         return {"duration": duration_ms, "profile": tree}
 
     async def dispose(self, request: Request) -> Response:

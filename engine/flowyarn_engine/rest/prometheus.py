@@ -16,7 +16,7 @@ from typing import Final
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import JobNotFoundError
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.jobmanager.views import AttemptView, JobSummary, JobView, VertexView
+from flowyarn_engine.jobmanager.monitoring.views import AttemptView, JobSummary, JobView, VertexView
 from flowyarn_engine.metrics.registry import plain
 from flowyarn_engine.rest.metrics import attempt_metrics, job_metrics, task_manager_metrics
 

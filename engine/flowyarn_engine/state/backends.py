@@ -21,7 +21,7 @@ from flowyarn.errors import StateError
 from flowyarn.records.values import as_it_is
 from flowyarn.system.clock import Clock
 from flowyarn_engine.keys.groups import key_group
-from flowyarn_engine.keys.usable import PLAIN_KEYS, usable
+from flowyarn_engine.keys.validation import PLAIN_KEYS, usable
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.snapshot import Piece, StateInfo
 
@@ -119,7 +119,7 @@ class KeyedStateBackend(ABC):
         identity = (descriptor.name, type(descriptor), id(cursor))
         state, type_info = self._states.get(identity, (None, descriptor.type_info))
         if state is None:
-            from flowyarn_engine.state.expiring import create_state
+            from flowyarn_engine.state.ttl_state import create_state
 
             state = create_state(self, descriptor, cursor or self, self._clock, keep)
             self._states[identity] = state, type_info

@@ -15,10 +15,10 @@ from typing import Final
 
 from msgspec import Struct, field
 
-from flowyarn.records.batch import NO_TIMESTAMP
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey, failure
-from flowyarn_engine.taskmanager.watchdog import mark_blocked
+from flowyarn_engine.taskmanager.diagnostics.watchdog import mark_blocked
 
 #: How often a cancelled task that still runs is told again (ms), since user code may swallow
 #: TaskCancelled.

@@ -17,19 +17,20 @@ from pathlib import Path
 from typing import Final
 
 from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError
-from flowyarn.hadoop.tokens import replace_tokens
-from flowyarn.records.compiled import say_if_missing
+from flowyarn.hadoop.security.tokens import replace_tokens
+from flowyarn.native.compiled import say_if_missing
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.certificates import Certificates
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, failure
 from flowyarn_engine.rpc.link import JobManagerLink
 from flowyarn_engine.rpc.timers import Timers
-from flowyarn_engine.taskmanager import slots, watchdog
+from flowyarn_engine.taskmanager import slots
 from flowyarn_engine.taskmanager.blob_cache import BlobCache
-from flowyarn_engine.taskmanager.log_files import answer_log_request
-from flowyarn_engine.taskmanager.process_memory import SlotsMemory, resident_bytes
+from flowyarn_engine.taskmanager.diagnostics import watchdog
+from flowyarn_engine.taskmanager.diagnostics.log_files import answer_log_request
+from flowyarn_engine.taskmanager.process.process_memory import SlotsMemory, resident_bytes
+from flowyarn_engine.taskmanager.process.slot_launcher import SlotHandle, SlotLauncher
 from flowyarn_engine.taskmanager.settings import TaskManagerSettings
-from flowyarn_engine.taskmanager.slot_launcher import SlotHandle, SlotLauncher
 
 logger = logging.getLogger(__name__)
 

@@ -10,8 +10,8 @@ import msgspec
 
 from flowyarn.common.typeinfo import Types
 from flowyarn.connectors.cdc.database import Change, Commit, Startup, StartupMode, Table, Values
-from flowyarn.connectors.cdc.joining import COPIED
 from flowyarn.connectors.cdc.records import RecordMaker
+from flowyarn.connectors.cdc.snapshot_reconciliation import COPIED
 from flowyarn.errors import ConfigurationError
 from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import SystemClock

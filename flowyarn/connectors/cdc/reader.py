@@ -10,7 +10,6 @@ from typing import Any, Final
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config.options import CHECKPOINT_INTERVAL
-from flowyarn.connectors.base import InputStatus, SourceReaderContext, SplitBatch
 from flowyarn.connectors.cdc.database import (
     Change,
     CopiedRows,
@@ -20,8 +19,8 @@ from flowyarn.connectors.cdc.database import (
     Startup,
     StartupMode,
 )
-from flowyarn.connectors.cdc.joining import Catching, Piece, Retold
 from flowyarn.connectors.cdc.records import RecordMaker
+from flowyarn.connectors.cdc.snapshot_reconciliation import Catching, Piece, Retold
 from flowyarn.connectors.cdc.splits import (
     Acknowledged,
     ChunkSplit,
@@ -32,7 +31,8 @@ from flowyarn.connectors.cdc.splits import (
     Report,
     chunk,
 )
-from flowyarn.connectors.source_reader import (
+from flowyarn.io.base import InputStatus, SourceReaderContext, SplitBatch
+from flowyarn.io.source_reader import (
     Block,
     PositionedSplit,
     SourceReaderBase,

@@ -10,8 +10,8 @@ from flowyarn.common.time import Instant
 from flowyarn.common.typeinfo import RowTypeInfo
 from flowyarn.common.types import Row, RowKind, row_maker
 from flowyarn.connectors.cdc.database import Change, Commit, Table, Values
-from flowyarn.connectors.cdc.joining import COPIED
 from flowyarn.connectors.cdc.records import RecordMaker
+from flowyarn.connectors.cdc.snapshot_reconciliation import COPIED
 from flowyarn.connectors.database_values import converter_to
 from flowyarn.records.batch import RecordBatch
 

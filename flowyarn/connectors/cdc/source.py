@@ -22,17 +22,10 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.connectors.base import (
-    Boundedness,
-    Source,
-    SourceReaderContext,
-    SplitEnumerator,
-    SplitEnumeratorContext,
-)
 from flowyarn.connectors.cdc.database import Database, Key, Start, Startup, StartupMode, Table
-from flowyarn.connectors.cdc.joining import Catching, Piece, Retold, in_order
 from flowyarn.connectors.cdc.reader import CdcReader
 from flowyarn.connectors.cdc.records import RecordMaker
+from flowyarn.connectors.cdc.snapshot_reconciliation import Catching, Piece, Retold, in_order
 from flowyarn.connectors.cdc.splits import (
     Acknowledged,
     ChunkSplit,
@@ -42,6 +35,13 @@ from flowyarn.connectors.cdc.splits import (
     chunk,
 )
 from flowyarn.errors import ConfigurationError, ReadOnlyError
+from flowyarn.io.base import (
+    Boundedness,
+    Source,
+    SourceReaderContext,
+    SplitEnumerator,
+    SplitEnumeratorContext,
+)
 
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation

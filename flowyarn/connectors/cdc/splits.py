@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from flowyarn.connectors.cdc.database import Key, Mark, Table
-from flowyarn.connectors.cdc.joining import Catching, Piece, Retold
-from flowyarn.connectors.source_reader import PositionedSplit
+from flowyarn.connectors.cdc.snapshot_reconciliation import Catching, Piece, Retold
+from flowyarn.io.source_reader import PositionedSplit
 
 
 class Copied(NamedTuple):

@@ -12,8 +12,8 @@ from flowyarn.connectors.cdc.rows import METADATA, Adjustments, RowRecords
 from flowyarn.connectors.cdc.source import CdcSource
 from flowyarn.datastream import DataStream, StreamExecutionEnvironment
 from flowyarn.errors import ConfigurationError, SqlError
-from flowyarn.formats.table import row_type
 from flowyarn.table.connectors.base import Connector, choice, milliseconds, number
+from flowyarn.table.formats.base import row_type
 from flowyarn.table.table_descriptor import TableDescriptor
 
 CHUNK_SIZE: Final = "scan.incremental.snapshot.chunk.size"

@@ -11,12 +11,12 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote
 
-from flowyarn.connectors.base import Committer
 from flowyarn.connectors.delta import log
 from flowyarn.connectors.delta.upserts import merge
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.lake.files import DataFile, Replacement, commits_of, not_committed
 from flowyarn.errors import OutputError, OutputTargetError
+from flowyarn.io import filesystems as fs
+from flowyarn.io.base import Committer
 from flowyarn.system.clock import SystemClock
 
 if TYPE_CHECKING:

@@ -12,13 +12,13 @@ from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.connectors.delta import log
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.lake.reader import LakeSplit, packed
 from flowyarn.connectors.lake.source import Growth, TableHistory
 from flowyarn.connectors.lake.time_column import TimeColumn
 from flowyarn.errors import InputError
-from flowyarn.records.batch import NO_TIMESTAMP
+from flowyarn.io import filesystems as fs
 
 if TYPE_CHECKING:
     import pyarrow as pa

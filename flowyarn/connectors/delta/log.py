@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
+from flowyarn.io import filesystems as fs
 
 if TYPE_CHECKING:
     import pyarrow as pa

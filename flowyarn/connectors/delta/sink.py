@@ -13,16 +13,16 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import date, datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.connectors.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.connectors.delta import log
 from flowyarn.connectors.delta.committer import RETENTION, DeltaCommitter
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.lake.files import remove_abandoned
 from flowyarn.connectors.lake.overwriting import OverwritingWriter, check_overwriting
 from flowyarn.connectors.lake.types import arrow_schema, missing_columns
 from flowyarn.connectors.lake.upserts import UpsertWriter
 from flowyarn.connectors.lake.writer import NEW_COLUMNS_TRIES, LakeWriter, Layout
 from flowyarn.errors import ConfigurationError, OutputError, OutputTargetError
+from flowyarn.io import filesystems as fs
+from flowyarn.io.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.records.data_types import RowType
 
 if TYPE_CHECKING:

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from flowyarn.connectors.delta import log
 from flowyarn.connectors.delta.history import LATEST, Reading, Versions, check_columns
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.lake.source import LakeSource, TableHistory
 from flowyarn.connectors.lake.time_column import USUAL_UNIT, TimeColumn
 from flowyarn.connectors.lake.types import row_fields
+from flowyarn.io import filesystems as fs
 from flowyarn.records.data_types import DataTypes, RowType
 
 if TYPE_CHECKING:

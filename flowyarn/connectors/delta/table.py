@@ -14,9 +14,9 @@ from flowyarn.connectors.lake.table import TIME_OPTIONS, LakeTable, time_column
 from flowyarn.connectors.lake.upserts import keyed
 from flowyarn.datastream import DataStream, DataStreamSink
 from flowyarn.errors import SqlError
-from flowyarn.formats.table import is_true
 from flowyarn.records.data_types import DataTypes
 from flowyarn.table.connectors.base import Accepts, choice, number
+from flowyarn.table.formats.base import is_true
 from flowyarn.table.schema import Schema
 from flowyarn.table.sql.nodes import Column
 from flowyarn.table.table_descriptor import TableDescriptor

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from flowyarn.connectors.delta.log import commit_hooks
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.lake.files import DataFile
+from flowyarn.io import filesystems as fs
 
 if TYPE_CHECKING:
     import pyarrow as pa

@@ -17,13 +17,13 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 from urllib.parse import SplitResult
 
-from flowyarn.connectors.backoff import (
+from flowyarn.errors import OutputError
+from flowyarn.io.retry import (
     PATIENCE_S,
     START_PATIENCE_S,
     OutageLog,
     growing_pauses,
 )
-from flowyarn.errors import OutputError
 
 #: The answer is reduced to the status and error of each document: enough to know which failed, and
 #: why.

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from flowyarn.common.time import Instant
 from flowyarn.common.types import Row
-from flowyarn.connectors.base import WriteContext
 from flowyarn.errors import OutputError
+from flowyarn.io.base import WriteContext
 
 Document = Mapping[str, Any]
 

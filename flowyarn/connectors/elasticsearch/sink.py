@@ -11,12 +11,6 @@ from pathlib import Path
 from typing import Any, ClassVar, Final, Self
 from urllib.parse import SplitResult, urlsplit
 
-from flowyarn.connectors.base import (
-    DeliveryGuarantee,
-    Sink,
-    SinkWriter,
-    SinkWriterContext,
-)
 from flowyarn.connectors.elasticsearch.client import BulkClient, Cluster
 from flowyarn.connectors.elasticsearch.requests import ElasticsearchEmitter
 from flowyarn.connectors.elasticsearch.writer import (
@@ -25,6 +19,12 @@ from flowyarn.connectors.elasticsearch.writer import (
     Writing,
 )
 from flowyarn.errors import ConfigurationError
+from flowyarn.io.base import (
+    DeliveryGuarantee,
+    Sink,
+    SinkWriter,
+    SinkWriterContext,
+)
 
 #: Flink's defaults, which are those of Elasticsearch's own bulk processor.
 ACTIONS_MAX: Final = 1_000

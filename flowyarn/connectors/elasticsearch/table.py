@@ -8,8 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Final
 
 from flowyarn.common.types import Row, RowKind
-from flowyarn.config.units import parse_memory_size
-from flowyarn.connectors.base import DeliveryGuarantee
+from flowyarn.common.units import parse_memory_size
 from flowyarn.connectors.elasticsearch.requests import (
     DeleteRequest,
     ElasticsearchEmitter,
@@ -25,11 +24,12 @@ from flowyarn.connectors.elasticsearch.writer import FailedRequest
 from flowyarn.connectors.opensearch.sink import OpensearchSinkBuilder
 from flowyarn.datastream import DataStream, DataStreamSink
 from flowyarn.errors import SqlError
+from flowyarn.io.base import DeliveryGuarantee
 from flowyarn.table.connectors.base import Accepts, Connector, choice, milliseconds
-from flowyarn.table.evaluation.calculation import time_zone
 from flowyarn.table.functions import time_patterns
-from flowyarn.table.functions.times import now
-from flowyarn.table.plan.type_rules import TIMES
+from flowyarn.table.functions.temporal import now
+from flowyarn.table.functions.type_rules import TIMES
+from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.table_config import TableConfig
 from flowyarn.table.table_descriptor import TableDescriptor
 

@@ -12,7 +12,6 @@ from typing import Any, Final
 
 from flowyarn.common.typeinfo import RowTypeInfo
 from flowyarn.common.types import Row
-from flowyarn.connectors.base import SinkWriter, SinkWriterContext, WriteContext
 from flowyarn.connectors.elasticsearch.client import BulkClient, Refused, reason_of
 from flowyarn.connectors.elasticsearch.requests import (
     ElasticsearchEmitter,
@@ -20,7 +19,8 @@ from flowyarn.connectors.elasticsearch.requests import (
     encoded,
 )
 from flowyarn.errors import FlowyarnError, OutputError
-from flowyarn.system.standstill import before_writing
+from flowyarn.io.base import SinkWriter, SinkWriterContext, WriteContext
+from flowyarn.system.pause_detector import before_writing
 
 logger = logging.getLogger(__name__)
 

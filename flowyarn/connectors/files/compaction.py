@@ -28,17 +28,17 @@ from typing import Any, BinaryIO, Final, cast
 
 import msgspec
 
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.files.compactors import FileCompactor, FileCompactStrategy
-from flowyarn.connectors.files.part_file import (
+from flowyarn.errors import ClusterUnreachableError, OutputError
+from flowyarn.hadoop.hdfs import SafeModeError
+from flowyarn.io import filesystems as fs
+from flowyarn.io.part_file import (
     Part,
     PartFileCommitter,
     Pending,
     check_folder,
     complete,
 )
-from flowyarn.errors import ClusterUnreachableError, OutputError
-from flowyarn.hadoop.hdfs import SafeModeError
 
 #: The prefix of compacted files' names, as in Flink.
 PREFIX: Final = "compacted-"

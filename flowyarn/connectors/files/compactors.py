@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import BinaryIO
 
 from flowyarn.common.serialization import BulkWriterFactory
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.errors import ConfigurationError
+from flowyarn.io import filesystems as fs
 
 
 @dataclass(frozen=True)

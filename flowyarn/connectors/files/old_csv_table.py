@@ -10,13 +10,13 @@ from dataclasses import replace
 from typing import Final
 
 from flowyarn.common.watermark_strategy import WatermarkStrategy
-from flowyarn.connectors.files.source import FileSource
-from flowyarn.connectors.files.text_sinks import CsvFileSink
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import SqlError
-from flowyarn.formats.csv import CsvReaderFormat, CsvSchema
-from flowyarn.formats.table import is_true
+from flowyarn.formats.csv.format import CsvReaderFormat, CsvSchema
+from flowyarn.io.file_source import FileSource
+from flowyarn.io.text_sinks import CsvFileSink
 from flowyarn.table.connectors.base import Connector, choice
+from flowyarn.table.formats.base import is_true
 from flowyarn.table.table_descriptor import TableDescriptor
 
 _BY_HAND: Final = "read whole lines by the format raw, and cut them by SPLIT_INDEX"

@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from flowyarn.connectors.base import Committer, SinkWriter, SinkWriterContext
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.files.sink import FileSink
 from flowyarn.errors import ClusterUnreachableError
 from flowyarn.hadoop.hdfs import SafeModeError
+from flowyarn.io import filesystems as fs
+from flowyarn.io.base import Committer, SinkWriter, SinkWriterContext
 from flowyarn.records.batch import RecordBatch
-from flowyarn.system.standstill import before_writing
+from flowyarn.system.pause_detector import before_writing
 
 
 @dataclass(frozen=True)

@@ -21,8 +21,6 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote
 
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation, Types
-from flowyarn.connectors.base import Committer, Sink, SinkWriter, SinkWriterContext
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.files.partitions import PartitionBuckets
 from flowyarn.connectors.files.sink import FileSink
 from flowyarn.datastream import DataStream, DataStreamSink
@@ -31,10 +29,12 @@ from flowyarn.datastream.output_types import OutputType
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.errors import ClusterUnreachableError, ConfigurationError, InputError, SqlError
 from flowyarn.hadoop.hdfs import SafeModeError
+from flowyarn.io import filesystems as fs
+from flowyarn.io.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.table.connectors.base import choice, milliseconds
 from flowyarn.table.functions import time_patterns
-from flowyarn.table.operators.windows import Timeline, to_ms
+from flowyarn.table.runtime.operators.windows import Timeline, to_ms
 from flowyarn.table.table_descriptor import TableDescriptor
 
 if TYPE_CHECKING:

@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote
 
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation, Types
-from flowyarn.connectors.base import SourceReaderContext
-from flowyarn.connectors.files.filesystems import list_files
-from flowyarn.connectors.files.formats import FileFormat, FileSplit
 from flowyarn.connectors.files.sink_config import BucketAssigner
-from flowyarn.connectors.files.source import BulkFormat
-from flowyarn.connectors.source_reader import ConvertingReader, SplitReader
 from flowyarn.errors import InputError
-from flowyarn.formats.text_values import parser_of
+from flowyarn.formats.value_parsers import parser_of
+from flowyarn.io.base import SourceReaderContext
+from flowyarn.io.file_format import FileFormat, FileSplit
+from flowyarn.io.file_source import BulkFormat
+from flowyarn.io.filesystems import list_files
+from flowyarn.io.source_reader import ConvertingReader, SplitReader
 from flowyarn.records.batch import RecordBatch
 
 if TYPE_CHECKING:

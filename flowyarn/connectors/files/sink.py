@@ -14,15 +14,6 @@ from flowyarn.common.serialization import (
     Encoder,
     SimpleStringEncoder,
 )
-from flowyarn.connectors.base import (
-    Committer,
-    Sink,
-    SinkWriter,
-    SinkWriterContext,
-    StreamTransformer,
-    SupportsPreprocessing,
-)
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.files.compaction import (
     Compaction,
     FileCommitter,
@@ -37,15 +28,6 @@ from flowyarn.connectors.files.compactors import (
     FormatCompactor,
     IdenticalFileCompactor,
 )
-from flowyarn.connectors.files.part_file import (
-    Part,
-    Pending,
-    complete,
-    hidden_path,
-    is_own,
-    remove_hidden,
-    show_beginning,
-)
 from flowyarn.connectors.files.sink_config import (
     BucketAssigner,
     DefaultRollingPolicy,
@@ -54,6 +36,24 @@ from flowyarn.connectors.files.sink_config import (
     RollingPolicy,
 )
 from flowyarn.errors import ConfigurationError
+from flowyarn.io import filesystems as fs
+from flowyarn.io.base import (
+    Committer,
+    Sink,
+    SinkWriter,
+    SinkWriterContext,
+    StreamTransformer,
+    SupportsPreprocessing,
+)
+from flowyarn.io.part_file import (
+    Part,
+    Pending,
+    complete,
+    hidden_path,
+    is_own,
+    remove_hidden,
+    show_beginning,
+)
 from flowyarn.records.batch import RecordBatch
 
 if TYPE_CHECKING:

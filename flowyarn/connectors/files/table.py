@@ -10,9 +10,8 @@ from typing import Any, Final
 
 from flowyarn.common.time import Duration
 from flowyarn.common.typeinfo import RowTypeInfo
+from flowyarn.common.units import parse_memory_size
 from flowyarn.common.watermark_strategy import WatermarkStrategy
-from flowyarn.config.units import parse_memory_size
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.files import partition_commit
 from flowyarn.connectors.files.compactors import FileCompactor, FileCompactStrategy
 from flowyarn.connectors.files.overwriting import OverwritingSink
@@ -31,13 +30,14 @@ from flowyarn.connectors.files.sink_config import (
     DefaultRollingPolicy,
     OnCheckpointRollingPolicy,
 )
-from flowyarn.connectors.files.source import FileSource, StreamFormat
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import SqlError
-from flowyarn.formats import table as formats
-from flowyarn.formats.table import FileFormat
+from flowyarn.io import filesystems as fs
+from flowyarn.io.file_source import FileSource, StreamFormat
 from flowyarn.records.data_types import RowField
 from flowyarn.table.connectors.base import Connector, milliseconds
+from flowyarn.table.formats import base as formats
+from flowyarn.table.formats.base import FileFormat
 from flowyarn.table.table_descriptor import TableDescriptor
 
 #: With this option all rows of a partition go to one subtask, and so into few files.

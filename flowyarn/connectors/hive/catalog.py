@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.hive import flink_tables
 from flowyarn.connectors.hive.definitions import changed, new_table
-from flowyarn.connectors.hive.place import HADOOP_FOLDER, without_hadoop_folder
+from flowyarn.connectors.hive.metastore_config import HADOOP_FOLDER, without_hadoop_folder
 from flowyarn.connectors.hive.table import KEPT
 from flowyarn.connectors.hive.types import data_type
 from flowyarn.errors import FlowyarnError, SqlError
-from flowyarn.hadoop.metastore import ExistsError, Metastore, MetastoreSettings
-from flowyarn.hadoop.metastore_types import Column as HiveColumn
-from flowyarn.hadoop.metastore_types import Database, Table
-from flowyarn.table.outside_tables import ChangeableTables
+from flowyarn.hadoop.metastore.client import ExistsError, Metastore, MetastoreSettings
+from flowyarn.hadoop.metastore.types import Column as HiveColumn
+from flowyarn.hadoop.metastore.types import Database, Table
+from flowyarn.io import filesystems as fs
+from flowyarn.table.catalog_backend import ChangeableTables
 from flowyarn.table.schema import Schema
 from flowyarn.table.sql.nodes import Column
 from flowyarn.table.table_descriptor import TableDescriptor

@@ -9,8 +9,8 @@ from flowyarn.connectors.hive.storage import CLASSES
 from flowyarn.connectors.hive.table import FILTER, KEPT, PLACE
 from flowyarn.connectors.hive.types import hive_type
 from flowyarn.errors import SqlError
-from flowyarn.hadoop.metastore import MetastoreSettings, user
-from flowyarn.hadoop.metastore_types import Column, SerDe, Storage, Table
+from flowyarn.hadoop.metastore.client import MetastoreSettings, user
+from flowyarn.hadoop.metastore.types import Column, SerDe, Storage, Table
 from flowyarn.system.clock import SystemClock
 from flowyarn.table.schema import Schema
 from flowyarn.table.table_descriptor import TableDescriptor

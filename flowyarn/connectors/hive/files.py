@@ -7,18 +7,18 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.typeinfo import RowTypeInfo
-from flowyarn.connectors.base import SourceReaderContext
-from flowyarn.connectors.files.formats import FileSplit, FileSplitReader, LineBlocks
-from flowyarn.connectors.files.source import StreamFormat
 from flowyarn.connectors.hive.text_columns import TextColumns, TextLayout
-from flowyarn.connectors.source_reader import Block, SplitReader
 from flowyarn.formats.column_files import ColumnarRowFormat, ColumnFileReader, column_type
 from flowyarn.formats.orc import OrcReader
 from flowyarn.formats.parquet import ParquetReader
-from flowyarn.formats.table import row_type
+from flowyarn.io.base import SourceReaderContext
+from flowyarn.io.file_format import FileSplit, FileSplitReader, LineBlocks
+from flowyarn.io.file_source import StreamFormat
+from flowyarn.io.source_reader import Block, SplitReader
 from flowyarn.records.arrow import arrow_type, cast_column
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import RowField
+from flowyarn.table.formats.base import row_type
 
 if TYPE_CHECKING:
     import pyarrow as pa

@@ -11,8 +11,8 @@ from itertools import count, takewhile
 from typing import Final
 
 from flowyarn.errors import SqlError
-from flowyarn.table.definition import expression_text
 from flowyarn.table.schema import Schema
+from flowyarn.table.session.show_create import expression_text
 from flowyarn.table.sql.nodes import Column, Watermark
 from flowyarn.table.sql.statements import parse_expression, parse_type
 from flowyarn.table.table_descriptor import TableDescriptor

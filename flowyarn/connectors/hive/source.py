@@ -8,21 +8,21 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
-from flowyarn.connectors.base import (
+from flowyarn.connectors.files.partitions import read_with
+from flowyarn.connectors.hive.storage import FileForm
+from flowyarn.io import filesystems as fs
+from flowyarn.io.base import (
     SourceReaderContext,
     SplitEnumerator,
     SplitEnumeratorContext,
 )
-from flowyarn.connectors.files import filesystems as fs
-from flowyarn.connectors.files.filesystems import FileInfo
-from flowyarn.connectors.files.formats import FileSplit
-from flowyarn.connectors.files.partitions import read_with
-from flowyarn.connectors.files.source import BulkFormat, FileSource
-from flowyarn.connectors.files.splits import FileEnumerator, FileFinder
-from flowyarn.connectors.hive.storage import FileForm
-from flowyarn.connectors.source_reader import SplitReader
-from flowyarn.formats.table import row_type
+from flowyarn.io.file_format import FileSplit
+from flowyarn.io.file_source import BulkFormat, FileSource
+from flowyarn.io.file_splits import FileEnumerator, FileFinder
+from flowyarn.io.filesystems import FileInfo
+from flowyarn.io.source_reader import SplitReader
 from flowyarn.records.data_types import RowField
+from flowyarn.table.formats.base import row_type
 
 
 @dataclass(frozen=True)

@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from flowyarn.connectors.files.formats import FileFormat
 from flowyarn.connectors.hive.files import HiveOrcFormat, HiveParquetFormat, HiveTextFormat
 from flowyarn.connectors.hive.text_columns import SEPARATORS, TextLayout
 from flowyarn.errors import SqlError
-from flowyarn.hadoop.metastore_types import Storage, Table
+from flowyarn.hadoop.metastore.types import Storage, Table
+from flowyarn.io.file_format import FileFormat
 from flowyarn.records.data_types import RowField
 
 _IO: Final = "org.apache.hadoop.hive.ql.io."

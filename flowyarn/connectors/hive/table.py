@@ -13,17 +13,17 @@ from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.config.options import RUNTIME_MODE
 from flowyarn.connectors.hive.filters import partition_filter
+from flowyarn.connectors.hive.sink import DEFAULT_PARTITION, SINK_OPTIONS, HiveFiles
 from flowyarn.connectors.hive.source import FixedParts, HiveSource, Part, Parts
 from flowyarn.connectors.hive.storage import check_readable, file_form
-from flowyarn.connectors.hive.writing import DEFAULT_PARTITION, SINK_OPTIONS, HiveFiles
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import InputError, SqlError
-from flowyarn.formats.table import is_true
-from flowyarn.formats.text_values import parser_of
-from flowyarn.hadoop.metastore import Metastore, MetastoreError, MetastoreSettings
-from flowyarn.hadoop.metastore_types import Partition, Table
+from flowyarn.formats.value_parsers import parser_of
+from flowyarn.hadoop.metastore.client import Metastore, MetastoreError, MetastoreSettings
+from flowyarn.hadoop.metastore.types import Partition, Table
 from flowyarn.records.data_types import RowField
 from flowyarn.table.connectors.base import Connector, choice, milliseconds
+from flowyarn.table.formats.base import is_true
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.table_descriptor import TableDescriptor
 

@@ -12,10 +12,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
-from flowyarn.connectors.files import filesystems as fs
-from flowyarn.connectors.hive.place import HADOOP_FOLDER, without_hadoop_folder
+from flowyarn.connectors.hive.metastore_config import HADOOP_FOLDER, without_hadoop_folder
 from flowyarn.errors import ClusterUnreachableError, ConfigurationError, FlowyarnError, InputError
-from flowyarn.hadoop.metastore import MetastoreSettings
+from flowyarn.hadoop.metastore.client import MetastoreSettings
+from flowyarn.io import filesystems as fs
 from flowyarn.system.text import nearest
 
 if TYPE_CHECKING:

@@ -6,10 +6,10 @@ import logging
 from collections.abc import Sequence
 from typing import Final
 
-from flowyarn.connectors.base import Committer
 from flowyarn.connectors.iceberg.catalog import TableLoader, translated
 from flowyarn.connectors.lake.files import DataFile, commits_of, not_committed
 from flowyarn.errors import ClusterUnreachableError, FlowyarnError, OutputError
+from flowyarn.io.base import Committer
 from flowyarn.system.clock import SystemClock
 
 logger = logging.getLogger(__name__)

@@ -10,9 +10,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.files.partitions import distinct_rows
 from flowyarn.connectors.lake.reader import FIELD_ID, Deletions
+from flowyarn.io import filesystems as fs
 
 if TYPE_CHECKING:
     import numpy as np

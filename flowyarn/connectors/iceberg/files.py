@@ -10,8 +10,8 @@ from typing import Any, cast
 
 from pyiceberg.io import FileIO, InputFile, OutputFile
 
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.errors import FlowyarnError
+from flowyarn.io import filesystems as fs
 
 
 class _File(InputFile, OutputFile):

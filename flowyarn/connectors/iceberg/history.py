@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, Final
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.connectors.iceberg.catalog import TableLoader, translated
 from flowyarn.connectors.iceberg.scan import (
     Earliest,
@@ -19,7 +20,6 @@ from flowyarn.connectors.iceberg.scan import (
 from flowyarn.connectors.lake.source import Growth, TableHistory
 from flowyarn.connectors.lake.time_column import TimeColumn
 from flowyarn.errors import InputError
-from flowyarn.records.batch import NO_TIMESTAMP
 
 if TYPE_CHECKING:
     from pyiceberg.manifest import DataFile

@@ -30,7 +30,7 @@ from flowyarn.connectors.iceberg.append import PROGRESS
 from flowyarn.connectors.iceberg.metadata import MetadataFiles
 from flowyarn.connectors.lake.types import row_fields
 from flowyarn.errors import ProgramError, SqlError
-from flowyarn.hadoop.metastore import (
+from flowyarn.hadoop.metastore.client import (
     ExistsError,
     Metastore,
     MetastoreError,
@@ -38,10 +38,10 @@ from flowyarn.hadoop.metastore import (
     NotThereError,
     user,
 )
-from flowyarn.hadoop.metastore_locks import TableLock, TableLockedError
-from flowyarn.hadoop.metastore_types import Column, Database, SerDe, Storage
-from flowyarn.hadoop.metastore_types import Table as HiveTable
-from flowyarn.hadoop.thrift import I16, TEXT, list_of
+from flowyarn.hadoop.metastore.locks import TableLock, TableLockedError
+from flowyarn.hadoop.metastore.thrift import I16, TEXT, list_of
+from flowyarn.hadoop.metastore.types import Column, Database, SerDe, Storage
+from flowyarn.hadoop.metastore.types import Table as HiveTable
 from flowyarn.system.clock import SystemClock
 
 _COMMENT: Final = "comment"

@@ -6,9 +6,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.config.units import parse_memory_size
-from flowyarn.connectors.base import Committer, Sink, SinkWriter, SinkWriterContext
-from flowyarn.connectors.files import filesystems as fs
+from flowyarn.common.units import parse_memory_size
 from flowyarn.connectors.iceberg.catalog import TableLoader, translated
 from flowyarn.connectors.iceberg.committer import MAIN, IcebergCommitter
 from flowyarn.connectors.iceberg.sink_builder import SinkBuilder
@@ -23,6 +21,8 @@ from flowyarn.errors import (
     OutputError,
     OutputTargetError,
 )
+from flowyarn.io import filesystems as fs
+from flowyarn.io.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.records.data_types import RowType
 
 if TYPE_CHECKING:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from flowyarn.connectors.base import Sink
 from flowyarn.connectors.iceberg.catalog import TableLoader
 from flowyarn.connectors.iceberg.committer import MAIN
 from flowyarn.connectors.lake.upserts import keyed
 from flowyarn.connectors.lake.writer import named_rows
 from flowyarn.errors import ConfigurationError
+from flowyarn.io.base import Sink
 from flowyarn.records.data_types import RowType
 from flowyarn.system.text import nearest
 

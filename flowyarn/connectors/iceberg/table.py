@@ -22,9 +22,9 @@ from flowyarn.connectors.lake.filters import FILTER
 from flowyarn.connectors.lake.table import TIME_OPTIONS, LakeTable, time_column
 from flowyarn.datastream import DataStream, DataStreamSink
 from flowyarn.errors import InputError, SqlError
-from flowyarn.formats.table import is_true
 from flowyarn.records.data_types import DataTypes
 from flowyarn.table.connectors.base import Accepts, choice, milliseconds, number
+from flowyarn.table.formats.base import is_true
 from flowyarn.table.table_descriptor import TableDescriptor
 
 #: Options that name the table and its catalog.

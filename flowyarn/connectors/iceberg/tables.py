@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.iceberg import definitions
 from flowyarn.connectors.iceberg.catalog import OPTIONS, CatalogLoader, TableLoader, translated
 from flowyarn.errors import InputError, SqlError
+from flowyarn.io import filesystems as fs
 from flowyarn.system.text import nearest
-from flowyarn.table.outside_tables import ChangeableTables
+from flowyarn.table.catalog_backend import ChangeableTables
 from flowyarn.table.table_descriptor import TableDescriptor
 
 if TYPE_CHECKING:

@@ -17,9 +17,9 @@ from pyiceberg.table import Table
 from pyiceberg.table.locations import LocationProvider, load_location_provider
 from pyiceberg.table.metadata import TableMetadata
 
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.iceberg.files import FileSystems
 from flowyarn.errors import OutputTargetError
+from flowyarn.io import filesystems as fs
 
 logger = logging.getLogger(__name__)
 

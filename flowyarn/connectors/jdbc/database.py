@@ -13,11 +13,11 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.connectors.backoff import OutageLog, growing_pauses, sleep
 from flowyarn.connectors.jdbc.options import JdbcConnectionOptions
 from flowyarn.connectors.jdbc.urls import DRIVERS, parse_url
-from flowyarn.connectors.postgres_refusals import refusal_may_pass
+from flowyarn.connectors.postgres_errors import refusal_may_pass
 from flowyarn.errors import ConfigurationError, FlowyarnError
+from flowyarn.io.retry import OutageLog, growing_pauses, sleep
 from flowyarn.system.read_only import is_read_only
 from flowyarn.system.text import printable, shortened
 

@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.common.typeinfo import RowTypeInfo, TupleTypeInfo, TypeInformation
 from flowyarn.common.types import Row, row_maker
 from flowyarn.config.options import CHECKPOINT_INTERVAL
-from flowyarn.connectors.base import SourceReaderContext
 from flowyarn.connectors.database_values import converter_to
 from flowyarn.connectors.jdbc.database import Database, reason_of
 from flowyarn.connectors.jdbc.placeholders import with_placeholders
-from flowyarn.connectors.source_reader import (
+from flowyarn.errors import InputError
+from flowyarn.io.base import SourceReaderContext
+from flowyarn.io.source_reader import (
     Block,
     PositionedSplit,
     SourceReaderBase,
     SplitReader,
 )
-from flowyarn.errors import InputError
 from flowyarn.records.batch import RecordBatch
 
 if TYPE_CHECKING:

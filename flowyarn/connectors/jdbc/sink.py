@@ -13,7 +13,6 @@ from flowyarn.common.typeinfo import (
     TypeInformation,
     _ArrayTypeInfo,
 )
-from flowyarn.connectors.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.connectors.jdbc.database import (
     Database,
     closed_quietly,
@@ -33,6 +32,7 @@ from flowyarn.connectors.jdbc.transactions import (
     transactions_of,
 )
 from flowyarn.errors import ConfigurationError, OutputError
+from flowyarn.io.base import Committer, Sink, SinkWriter, SinkWriterContext
 
 if TYPE_CHECKING:
     from flowyarn.connectors.jdbc.statement import Statement

@@ -9,8 +9,6 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Final
 
-from flowyarn.connectors.backoff import sleep
-from flowyarn.connectors.base import SinkWriter, SinkWriterContext
 from flowyarn.connectors.jdbc.database import closed_quietly, reason_of
 from flowyarn.connectors.jdbc.options import JdbcExecutionOptions
 from flowyarn.connectors.jdbc.statement import Statement, Values
@@ -21,6 +19,8 @@ from flowyarn.connectors.jdbc.transactions import (
     sink_part,
 )
 from flowyarn.errors import FlowyarnError, OutputError
+from flowyarn.io.base import SinkWriter, SinkWriterContext
+from flowyarn.io.retry import sleep
 from flowyarn.records.batch import RecordBatch
 
 logger = logging.getLogger(__name__)

@@ -8,19 +8,19 @@ from typing import Any, Final
 
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.common.types import Row
-from flowyarn.connectors.base import (
-    Source,
-    SourceReader,
-    SourceReaderContext,
-    SplitEnumeratorContext,
-)
 from flowyarn.connectors.jdbc.database import Database
 from flowyarn.connectors.jdbc.options import JdbcConnectionOptions
 from flowyarn.connectors.jdbc.parameters import JdbcParameterValuesProvider
 from flowyarn.connectors.jdbc.placeholders import count_placeholders
 from flowyarn.connectors.jdbc.query import JdbcReader, Query, QuerySplit
-from flowyarn.connectors.split_assigner import FixedSplitEnumerator
 from flowyarn.errors import ConfigurationError, InputError
+from flowyarn.io.base import (
+    Source,
+    SourceReader,
+    SourceReaderContext,
+    SplitEnumeratorContext,
+)
+from flowyarn.io.split_assigner import FixedSplitEnumerator
 
 #: Makes a record from a row of the result.
 ResultExtractor = Callable[[Row], Any]

@@ -20,11 +20,11 @@ from flowyarn.connectors.jdbc.source import JdbcSource
 from flowyarn.connectors.jdbc.statement import Statement, Values
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import InputError, SqlError
-from flowyarn.formats import table as formats
 from flowyarn.records.batch import RecordBatch
 from flowyarn.table.connectors.base import Accepts, Connector, milliseconds, number
-from flowyarn.table.evaluation.types import record_type
-from flowyarn.table.operators.lookup import LookupCache, TableLookup
+from flowyarn.table.formats import base as formats
+from flowyarn.table.runtime.evaluation.types import record_type
+from flowyarn.table.runtime.operators.lookup import LookupCache, TableLookup
 from flowyarn.table.table_descriptor import TableDescriptor
 
 _CACHE: Final = "lookup.partial-cache."

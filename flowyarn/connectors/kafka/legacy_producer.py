@@ -7,11 +7,11 @@ from enum import Enum
 from typing import Any, Self
 
 from flowyarn.common.serialization import SerializationSchema
-from flowyarn.connectors.base import DeliveryGuarantee
 from flowyarn.connectors.kafka.properties import client_properties
 from flowyarn.connectors.kafka.record_serialization import KafkaRecordSerializationSchema
 from flowyarn.connectors.kafka.sink import KafkaSink
 from flowyarn.errors import ConfigurationError
+from flowyarn.io.base import DeliveryGuarantee
 
 
 class Semantic(Enum):

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from flowyarn.connectors.base import SplitEnumerator, SplitEnumeratorContext
 from flowyarn.connectors.kafka.client import (
     REQUEST_TIMEOUT_S,
     Connection,
@@ -23,6 +22,7 @@ from flowyarn.connectors.kafka.offsets import (
     Offsets,
 )
 from flowyarn.errors import InputError
+from flowyarn.io.base import SplitEnumerator, SplitEnumeratorContext
 
 if TYPE_CHECKING:
     from confluent_kafka import TopicPartition

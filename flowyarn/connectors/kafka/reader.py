@@ -18,12 +18,6 @@ from dataclasses import replace
 from itertools import groupby
 from typing import TYPE_CHECKING, Any
 
-from flowyarn.connectors.base import (
-    InputStatus,
-    SourceReader,
-    SourceReaderContext,
-    SplitBatch,
-)
 from flowyarn.connectors.kafka.client import is_passing
 from flowyarn.connectors.kafka.fetcher import Fetcher, ReaderSettings
 from flowyarn.connectors.kafka.partitions import KafkaPartitionSplit
@@ -35,6 +29,12 @@ from flowyarn.connectors.kafka.records import (
     place,
 )
 from flowyarn.errors import InputError
+from flowyarn.io.base import (
+    InputStatus,
+    SourceReader,
+    SourceReaderContext,
+    SplitBatch,
+)
 from flowyarn.records.batch import RecordBatch
 
 if TYPE_CHECKING:

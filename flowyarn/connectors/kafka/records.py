@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.common.serialization import DeserializationSchema
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import TypeInformation, Types
 from flowyarn.errors import (
     ConfigurationError,
@@ -15,7 +16,7 @@ from flowyarn.errors import (
     InputError,
     ServiceError,
 )
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import RecordBatch
 
 if TYPE_CHECKING:
     from confluent_kafka import Message

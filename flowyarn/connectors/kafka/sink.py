@@ -8,15 +8,6 @@ from typing import Any, Final
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.connectors.base import (
-    Committer,
-    DeliveryGuarantee,
-    Sink,
-    SinkWriter,
-    SinkWriterContext,
-    StreamTransformer,
-    SupportsPreprocessing,
-)
 from flowyarn.connectors.kafka.client import require_client
 from flowyarn.connectors.kafka.coordinators import (
     KafkaCoordinators,
@@ -34,6 +25,15 @@ from flowyarn.connectors.kafka.transactions import (
     operator_of,
 )
 from flowyarn.errors import ConfigurationError, OutputError
+from flowyarn.io.base import (
+    Committer,
+    DeliveryGuarantee,
+    Sink,
+    SinkWriter,
+    SinkWriterContext,
+    StreamTransformer,
+    SupportsPreprocessing,
+)
 
 logger = logging.getLogger(__name__)
 
@@ -115,7 +115,7 @@ class KafkaSink(Sink, SupportsPreprocessing):
     ) -> SinkWriter:
         """The writer of a subtask; it has no state."""
         # Imported late: these modules load the client, which only tasks need.
-        from flowyarn.connectors.kafka.outlet import Outlet
+        from flowyarn.connectors.kafka.buffered_producer import Outlet
         from flowyarn.connectors.kafka.sink_writer import KafkaWriter, TransactionWriter
 
         if not self.two_phase:

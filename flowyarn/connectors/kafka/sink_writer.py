@@ -10,8 +10,7 @@ from dataclasses import dataclass
 from itertools import repeat
 from typing import Any, Final
 
-from flowyarn.connectors.base import SinkWriter, SinkWriterContext
-from flowyarn.connectors.kafka.outlet import Outlet
+from flowyarn.connectors.kafka.buffered_producer import Outlet
 from flowyarn.connectors.kafka.record_serialization import (
     KafkaPartitioner,
     KafkaRecordSerializationSchema,
@@ -28,6 +27,7 @@ from flowyarn.connectors.kafka.transactions import (
     timeout_of,
 )
 from flowyarn.errors import OutputError
+from flowyarn.io.base import SinkWriter, SinkWriterContext
 from flowyarn.records.batch import RecordBatch
 
 #: The interval at which the writer checks for errors while no records come, ms.

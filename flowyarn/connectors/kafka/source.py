@@ -11,12 +11,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.serialization import DeserializationSchema
 from flowyarn.config.options import CHECKPOINT_INTERVAL
-from flowyarn.connectors.base import (
-    Boundedness,
-    Source,
-    SourceReaderContext,
-    SplitEnumeratorContext,
-)
 from flowyarn.connectors.kafka.client import require_client
 from flowyarn.connectors.kafka.fetcher import FETCHED_MESSAGES, ReaderSettings
 from flowyarn.connectors.kafka.offsets import (
@@ -38,6 +32,12 @@ from flowyarn.connectors.kafka.records import (
 )
 from flowyarn.datastream.output_tag import OutputTag
 from flowyarn.errors import ConfigurationError
+from flowyarn.io.base import (
+    Boundedness,
+    Source,
+    SourceReaderContext,
+    SplitEnumeratorContext,
+)
 
 if TYPE_CHECKING:
     from flowyarn.common.typeinfo import TypeInformation

@@ -10,8 +10,6 @@ from flowyarn.common.time import Instant
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation, Types
 from flowyarn.common.types import Row, RowKind, row_maker
 from flowyarn.common.watermark_strategy import WatermarkStrategy
-from flowyarn.connectors.base import DeliveryGuarantee, Sink
-from flowyarn.connectors.kafka.latest_rows import LatestRowsSink
 from flowyarn.connectors.kafka.offsets import (
     KafkaOffsetResetStrategy,
     KafkaOffsetsInitializer,
@@ -23,14 +21,16 @@ from flowyarn.connectors.kafka.record_serialization import (
     Messages,
 )
 from flowyarn.connectors.kafka.records import KafkaRecord, KafkaRecordDeserializationSchema
+from flowyarn.connectors.kafka.reducing_upsert_sink import LatestRowsSink
 from flowyarn.connectors.kafka.sink import KafkaSink
 from flowyarn.connectors.kafka.source import KafkaSource
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import SqlError
-from flowyarn.formats import table as formats
-from flowyarn.formats.table import MessageFormat
+from flowyarn.io.base import DeliveryGuarantee, Sink
 from flowyarn.records.data_types import DataTypes, RowField
 from flowyarn.table.connectors.base import Accepts, Connector, choice, milliseconds, number
+from flowyarn.table.formats import base as formats
+from flowyarn.table.formats.base import MessageFormat
 from flowyarn.table.table_descriptor import FormatDescriptor, TableDescriptor
 
 _MAX_ROWS: Final = "sink.buffer-flush.max-rows"

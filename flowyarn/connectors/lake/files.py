@@ -17,8 +17,8 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from flowyarn.connectors.base import SinkWriterContext
-from flowyarn.connectors.files import filesystems as fs
+from flowyarn.io import filesystems as fs
+from flowyarn.io.base import SinkWriterContext
 
 logger = logging.getLogger(__name__)
 

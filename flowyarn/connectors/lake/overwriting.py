@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from flowyarn.connectors.base import SinkWriterContext
 from flowyarn.connectors.lake.files import Replacement
 from flowyarn.connectors.lake.writer import LakeWriter, Layout
 from flowyarn.errors import ConfigurationError
+from flowyarn.io.base import SinkWriterContext
 
 
 def check_overwriting(table: str, keys: Sequence[str], configuration: Mapping[str, str]) -> None:

@@ -12,13 +12,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from flowyarn.connectors.base import SourceReaderContext
-from flowyarn.connectors.files.formats import FileSplit
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.connectors.lake.types import arrow_schema
-from flowyarn.connectors.source_reader import SourceReaderBase, SplitReader
 from flowyarn.formats.parquet import ParquetColumnarRowInputFormat, ParquetReader
+from flowyarn.io.base import SourceReaderContext
+from flowyarn.io.file_format import FileSplit
+from flowyarn.io.source_reader import SourceReaderBase, SplitReader
 from flowyarn.records.arrow import cast_column
-from flowyarn.records.batch import NO_TIMESTAMP
 from flowyarn.records.data_types import RowType
 
 if TYPE_CHECKING:

@@ -19,8 +19,11 @@ from dataclasses import replace
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import TypeInformation
-from flowyarn.connectors.base import (
+from flowyarn.connectors.lake.reader import LakeReader, LakeSplit
+from flowyarn.errors import ConfigurationError
+from flowyarn.io.base import (
     Boundedness,
     Source,
     SourceReader,
@@ -28,10 +31,8 @@ from flowyarn.connectors.base import (
     SplitEnumerator,
     SplitEnumeratorContext,
 )
-from flowyarn.connectors.files.splits import split_bytes
-from flowyarn.connectors.lake.reader import LakeReader, LakeSplit
-from flowyarn.errors import ConfigurationError
-from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP
+from flowyarn.io.file_splits import split_bytes
+from flowyarn.records.batch import MAX_WATERMARK
 from flowyarn.records.data_types import RowType
 
 #: Each split reads its file's footer, and is kept in checkpoints.

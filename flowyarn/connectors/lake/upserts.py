@@ -7,9 +7,9 @@ from copy import copy
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common import Row, RowKind
-from flowyarn.connectors.base import SinkWriterContext
 from flowyarn.connectors.files.partitions import distinct_rows
 from flowyarn.connectors.lake.writer import LakeWriter, Layout
+from flowyarn.io.base import SinkWriterContext
 from flowyarn.records.batch import RecordBatch
 
 if TYPE_CHECKING:

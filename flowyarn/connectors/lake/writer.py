@@ -7,13 +7,13 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
-from flowyarn.connectors.base import SinkWriter, SinkWriterContext
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.files.partitions import distinct_rows
 from flowyarn.connectors.files.sink import CountedFile
 from flowyarn.connectors.lake.files import DataFile, attempt_folder, file_name
 from flowyarn.errors import ConfigurationError, TypeMismatchError
 from flowyarn.formats.column_files import ROW_GROUP_ROWS, stored_column
+from flowyarn.io import filesystems as fs
+from flowyarn.io.base import SinkWriter, SinkWriterContext
 from flowyarn.records.batch import RecordBatch
 
 if TYPE_CHECKING:

@@ -13,8 +13,8 @@ from enum import Enum
 from pathlib import Path
 from typing import Any, Final, Self
 
-from flowyarn.connectors.base import Sink, SinkWriter, SinkWriterContext
 from flowyarn.errors import ConfigurationError
+from flowyarn.io.base import Sink, SinkWriter, SinkWriterContext
 
 __all__ = [
     "FlinkJedisPoolConfig",

@@ -12,20 +12,20 @@ from redis import Redis, exceptions
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from flowyarn.connectors.backoff import (
-    PATIENCE_S,
-    START_PATIENCE_S,
-    OutageLog,
-    growing_pauses,
-    sleep,
-)
-from flowyarn.connectors.base import SinkWriter
 from flowyarn.connectors.redis.sink import (
     FlinkJedisPoolConfig,
     RedisCommand,
     RedisMapper,
 )
 from flowyarn.errors import OutputError
+from flowyarn.io.base import SinkWriter
+from flowyarn.io.retry import (
+    PATIENCE_S,
+    START_PATIENCE_S,
+    OutageLog,
+    growing_pauses,
+    sleep,
+)
 from flowyarn.records.batch import RecordBatch
 
 #: The most commands that are sent together: the server keeps its answers to them in memory.

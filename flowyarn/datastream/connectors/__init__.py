@@ -6,7 +6,7 @@ are asked for.
 
 from typing import TYPE_CHECKING, Any
 
-from flowyarn.connectors.base import DeliveryGuarantee, Sink, Source
+from flowyarn.io.base import DeliveryGuarantee, Sink, Source
 
 if TYPE_CHECKING:
     from flowyarn.datastream.connectors.file_system import (

@@ -1,6 +1,6 @@
-"""PyFlink's module of that name; the code is in `flowyarn.connectors.base`."""
+"""PyFlink's module of that name; the code is in `flowyarn.io.base`."""
 
-from flowyarn.connectors.base import (
+from flowyarn.io.base import (
     Boundedness,
     Committer,
     DeliveryGuarantee,

@@ -3,7 +3,6 @@
 Nothing has to be installed for it.
 """
 
-from flowyarn.connectors.base import DeliveryGuarantee
 from flowyarn.connectors.elasticsearch.requests import (
     DeleteRequest,
     ElasticsearchEmitter,
@@ -18,6 +17,7 @@ from flowyarn.connectors.elasticsearch.sink import (
     FlushBackoffType,
 )
 from flowyarn.connectors.elasticsearch.writer import FailedRequest
+from flowyarn.io.base import DeliveryGuarantee
 
 __all__ = [
     "DeleteRequest",

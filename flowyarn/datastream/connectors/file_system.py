@@ -17,7 +17,8 @@ from flowyarn.connectors.files.sink_config import (
     OutputFileConfig,
     RollingPolicy,
 )
-from flowyarn.connectors.files.source import (
+from flowyarn.datastream.pyflink_exports import all_names
+from flowyarn.io.file_source import (
     BulkFormat,
     FileEnumeratorProvider,
     FileSource,
@@ -25,7 +26,6 @@ from flowyarn.connectors.files.source import (
     FileSplitAssignerProvider,
     StreamFormat,
 )
-from flowyarn.datastream.names import all_names
 
 __all__ = [
     "BucketAssigner",

@@ -3,7 +3,6 @@
 The client itself is loaded by those who talk to a cluster, not by importing this.
 """
 
-from flowyarn.connectors.base import DeliveryGuarantee
 from flowyarn.connectors.kafka.consumer import (
     FlinkKafkaConsumer,
     FlinkKafkaConsumerBase,
@@ -31,6 +30,7 @@ from flowyarn.connectors.kafka.records import (
 )
 from flowyarn.connectors.kafka.sink import KafkaSink, KafkaSinkBuilder
 from flowyarn.connectors.kafka.source import KafkaSource, KafkaSourceBuilder
+from flowyarn.io.base import DeliveryGuarantee
 
 __all__ = [
     "DeliveryGuarantee",

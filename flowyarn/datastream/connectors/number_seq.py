@@ -1,5 +1,5 @@
-"""PyFlink's module of that name; the code is in `flowyarn.connectors.number_seq`."""
+"""PyFlink's module of that name; the code is in `flowyarn.io.number_seq`."""
 
-from flowyarn.connectors.number_seq import NumberSequenceSource
+from flowyarn.io.number_seq import NumberSequenceSource
 
 __all__ = ["NumberSequenceSource"]

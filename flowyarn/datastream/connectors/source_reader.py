@@ -1,6 +1,6 @@
-"""For programs to import; the code is in `flowyarn.connectors.source_reader`."""
+"""For programs to import; the code is in `flowyarn.io.source_reader`."""
 
-from flowyarn.connectors.source_reader import (
+from flowyarn.io.source_reader import (
     Block,
     ConvertingReader,
     PositionedSplit,

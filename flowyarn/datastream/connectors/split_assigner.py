@@ -1,5 +1,5 @@
-"""For programs to import; the code is in `flowyarn.connectors.split_assigner`."""
+"""For programs to import; the code is in `flowyarn.io.split_assigner`."""
 
-from flowyarn.connectors.split_assigner import FixedSplitEnumerator
+from flowyarn.io.split_assigner import FixedSplitEnumerator
 
 __all__ = ["FixedSplitEnumerator"]

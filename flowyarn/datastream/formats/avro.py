@@ -1,6 +1,6 @@
-"""PyFlink's module of that name; the code is in `flowyarn.formats.avro`."""
+"""PyFlink's module of that name; the code is in `flowyarn.formats.avro.files`."""
 
-from flowyarn.formats.avro import (
+from flowyarn.formats.avro.files import (
     AvroBulkWriters,
     AvroDeserializationSchema,
     AvroInputFormat,

@@ -1,6 +1,6 @@
-"""For programs to import; the code is in `flowyarn.formats.avro_registry`."""
+"""For programs to import; the code is in `flowyarn.formats.avro.confluent`."""
 
-from flowyarn.formats.avro_registry import (
+from flowyarn.formats.avro.confluent import (
     ConfluentRegistryAvroDeserializationSchema,
     ConfluentRegistryAvroSerializationSchema,
 )

@@ -1,6 +1,6 @@
-"""PyFlink's module of that name; the code is in `flowyarn.formats.csv`."""
+"""PyFlink's module of that name; the code is in `flowyarn.formats.csv.format`."""
 
-from flowyarn.formats.csv import (
+from flowyarn.formats.csv.format import (
     CsvBulkWriters,
     CsvReaderFormat,
     CsvRowDeserializationSchema,

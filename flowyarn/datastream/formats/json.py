@@ -1,6 +1,6 @@
-"""PyFlink's module of that name; the code is in `flowyarn.formats.json`."""
+"""PyFlink's module of that name; the code is in `flowyarn.formats.json.format`."""
 
-from flowyarn.formats.json import (
+from flowyarn.formats.json.format import (
     JsonBulkWriters,
     JsonReaderFormat,
     JsonRowDeserializationSchema,

@@ -9,9 +9,9 @@ from typing import Any
 
 from flowyarn.client.program import Program
 from flowyarn.config import options
-from flowyarn.deployment.application_program import kept_packages, package_program
 from flowyarn.deployment.kubernetes.cluster import KubernetesCluster
 from flowyarn.deployment.kubernetes.executor import shared_store
+from flowyarn.deployment.program.application import kept_packages, package_program
 from flowyarn.errors import UsageError
 from flowyarn.kubernetes.layout import APPLICATION
 

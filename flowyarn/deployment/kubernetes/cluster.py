@@ -17,12 +17,12 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.config.file import LOGGING_FILE, find_config_dir
 from flowyarn.config.memory import MIB, kubernetes_job_manager_bytes
-from flowyarn.connectors.files.filesystems import copy_all, join, write_anew
 from flowyarn.deployment.cluster_configuration import cluster_configuration
 from flowyarn.deployment.kubernetes.pods import job_manager_pod, task_manager_pod
-from flowyarn.deployment.wait_line import WaitLine
+from flowyarn.deployment.status_line import WaitLine
 from flowyarn.errors import ClusterError, ClusterUnreachableError, ConfigurationError
-from flowyarn.hadoop.application_folder import APPLICATION_FILE, CONFIGURATION_FILE, SECRET_FILE
+from flowyarn.hadoop.application_directory import APPLICATION_FILE, CONFIGURATION_FILE, SECRET_FILE
+from flowyarn.io.filesystems import copy_all, join, write_anew
 from flowyarn.kubernetes.api import KubernetesApi, KubernetesError
 from flowyarn.kubernetes.layout import (
     OWNER_PORT,

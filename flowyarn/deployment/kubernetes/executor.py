@@ -9,11 +9,11 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.archive_store import ArchiveStore
 from flowyarn.deployment.remote import RemoteExecutor
-from flowyarn.deployment.wait_line import WaitLine
+from flowyarn.deployment.status_line import WaitLine
 from flowyarn.hadoop.hdfs import filesystem
 
 if TYPE_CHECKING:
-    from flowyarn.client.file_store import FileStore
+    from flowyarn.client.packaging.file_store import FileStore
 
 
 def shared_store(configuration: Mapping[str, str]) -> FileStore | None:

@@ -9,9 +9,9 @@ from typing import Any
 
 from flowyarn.client.program import Program
 from flowyarn.common.configuration import Configuration
-from flowyarn.deployment.application_program import FOLDER, kept_packages, package_program
 from flowyarn.deployment.archive_store import ArchiveStore
-from flowyarn.deployment.wait_line import WaitLine
+from flowyarn.deployment.program.application import FOLDER, kept_packages, package_program
+from flowyarn.deployment.status_line import WaitLine
 from flowyarn.deployment.yarn.cluster_descriptor import (
     APPLICATION,
     Payload,

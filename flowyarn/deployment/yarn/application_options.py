@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from flowyarn.common.configuration import Configuration
+from flowyarn.common.units import parse_duration
 from flowyarn.config import options
 from flowyarn.config.containers import container_variables
-from flowyarn.config.units import parse_duration
 from flowyarn.errors import ConfigurationError
 
 _GPU: Final = "yarn.io/gpu"

@@ -11,11 +11,11 @@ from collections.abc import Iterable
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.resource_manager import ResourceManager
 from flowyarn.errors import ClusterError, ConfigurationError
-from flowyarn.hadoop.metastore import Metastore, MetastoreSettings
-from flowyarn.hadoop.metastore_tokens import new_token
-from flowyarn.hadoop.tokens import Token, addresses
+from flowyarn.hadoop.metastore.client import Metastore, MetastoreSettings
+from flowyarn.hadoop.metastore.tokens import new_token
+from flowyarn.hadoop.security.tokens import Token, addresses
 from flowyarn.system.standard_streams import say
-from flowyarn_engine.entrypoint.yarn_tokens import TokenSource, file_systems, for_service
+from flowyarn_engine.entrypoint.yarn.tokens import TokenSource, file_systems, for_service
 
 
 def application_tokens(

@@ -18,7 +18,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.config.file import LOGGING_FILE, find_config_dir
 from flowyarn.deployment.cluster_configuration import cluster_configuration
-from flowyarn.deployment.interrupts import postponed_interrupts
+from flowyarn.deployment.program.interrupts import postponed_interrupts
 from flowyarn.deployment.yarn.application_options import Acl, ApplicationOptions
 from flowyarn.deployment.yarn.application_tokens import metastore_tokens
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
@@ -28,7 +28,7 @@ from flowyarn.deployment.yarn.skein_client import CLASSES_FILE, ApplicationReque
 from flowyarn.deployment.yarn.start_up import StartUp
 from flowyarn.deployment.yarn.yarn_cluster import APPLICATION_TAG, YarnCluster, skein_folder
 from flowyarn.errors import FlowyarnError
-from flowyarn.hadoop.application_folder import (
+from flowyarn.hadoop.application_directory import (
     APPLICATION_FILE,
     CONFIGURATION_FILE,
     FILE_SYSTEMS_VARIABLE,
@@ -40,10 +40,10 @@ from flowyarn.hadoop.application_folder import (
     SHIPPED_VARIABLE,
 )
 from flowyarn.hadoop.hdfs import PATIENCE_VARIABLE
-from flowyarn.hadoop.kerberos import principal
-from flowyarn.hadoop.tokens import RENEWED_VARIABLE, Credentials, write_private
+from flowyarn.hadoop.security.kerberos import principal
+from flowyarn.hadoop.security.tokens import RENEWED_VARIABLE, Credentials, write_private
 from flowyarn.system.standard_streams import say
-from flowyarn_engine.entrypoint import yarn_supervisor
+from flowyarn_engine.entrypoint.yarn import supervisor
 
 if TYPE_CHECKING:
     from flowyarn.deployment.yarn.environment import ShippedEnvironment
@@ -56,9 +56,9 @@ _NAMES = {
     PER_JOB: "flowyarn per-job cluster",
     APPLICATION: "flowyarn application cluster",
 }
-_JOB_MANAGER = "flowyarn_engine.entrypoint.yarn_job_manager"
-_SUPERVISOR = yarn_supervisor.__name__
-_TASK_MANAGER = "flowyarn_engine.entrypoint.yarn_task_manager"
+_JOB_MANAGER = "flowyarn_engine.entrypoint.yarn.job_manager"
+_SUPERVISOR = supervisor.__name__
+_TASK_MANAGER = "flowyarn_engine.entrypoint.yarn.task_manager"
 
 #: The option of YARN with which the ResourceManager renews expired tokens of applications.
 _NEW_TOKENS = "yarn.resourcemanager.proxy-user-privileges.enabled"
@@ -310,10 +310,10 @@ class YarnClusterDescriptor:
         )
 
     def _master_script(self, python: str) -> str:
-        flag = f"{yarn_supervisor.NO_RESTART_FLAG} " if self._options.attempts == 1 else ""
+        flag = f"{supervisor.NO_RESTART_FLAG} " if self._options.attempts == 1 else ""
         # If a signal kills the supervisor, only the attempt must end, so the JVM is killed too.
         return (
-            f"{yarn_supervisor.JVM_VARIABLE}=$PPID {python} -m {_SUPERVISOR} "
+            f"{supervisor.JVM_VARIABLE}=$PPID {python} -m {_SUPERVISOR} "
             f"{flag}-m {_JOB_MANAGER} --configDir .\n"
             'code=$?\nif [ "$code" -ge 128 ]; then kill -9 "$PPID"; fi\nexit "$code"'
         )

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from flowyarn.common.configuration import Configuration
+from flowyarn.common.units import parse_memory_size
 from flowyarn.config import options
 from flowyarn.config.memory import MIB, task_manager_bytes
-from flowyarn.config.units import parse_memory_size
 from flowyarn.errors import ConfigurationError, NoResourceError, UsageError
 
 #: The smallest container of a JobManager (MiB): 300 for skein's JVM, and enough for a few jobs.

@@ -12,11 +12,11 @@ from flowyarn.client.listener import job_listener
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.archive_store import ArchiveStore
-from flowyarn.deployment.wait_line import WaitLine
+from flowyarn.deployment.status_line import WaitLine
 from flowyarn.deployment.yarn.preparation import prepared
 from flowyarn.deployment.yarn.yarn_job_client import YarnJobClient
 from flowyarn.errors import ConfigurationError, ProgramError
-from flowyarn.hadoop.application_folder import JOB_FILE
+from flowyarn.hadoop.application_directory import JOB_FILE
 from flowyarn.hadoop.hdfs import filesystem
 from flowyarn.hadoop.job_records import JobRecords, choose_state, lost_jobs
 from flowyarn.system.standard_streams import say
@@ -25,7 +25,7 @@ from flowyarn_engine.graph import build_stream_graph
 from flowyarn_engine.graph.job_file import is_recorded, write_job
 
 if TYPE_CHECKING:
-    from flowyarn.client.file_store import FileStore
+    from flowyarn.client.packaging.file_store import FileStore
     from flowyarn.common.job_client import JobClient
     from flowyarn.datastream.executor import Pipeline
     from flowyarn.deployment.yarn.resource_manager import ResourceManager

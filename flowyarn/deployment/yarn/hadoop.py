@@ -19,9 +19,9 @@ from flowyarn.config.options import KERBEROS_CONF, KERBEROS_KEYTAB, KERBEROS_PRI
 from flowyarn.deployment.yarn.principals import local_name
 from flowyarn.errors import ConfigurationError
 from flowyarn.hadoop import site_files
-from flowyarn.hadoop.kerberos import log_in, principal
-from flowyarn.hadoop.metastore import MetastoreSettings
-from flowyarn.hadoop.tokens import FILE_VARIABLE
+from flowyarn.hadoop.metastore.client import MetastoreSettings
+from flowyarn.hadoop.security.kerberos import log_in, principal
+from flowyarn.hadoop.security.tokens import FILE_VARIABLE
 from flowyarn.system.user import user_name
 
 _FILES = ("core-default.xml", "core-site.xml", "hdfs-site.xml", "yarn-site.xml")

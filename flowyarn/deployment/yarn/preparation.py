@@ -17,7 +17,7 @@ from typing import TypeVar
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.archive_store import ArchiveStore
-from flowyarn.deployment.wait_line import WaitLine
+from flowyarn.deployment.status_line import WaitLine
 from flowyarn.deployment.yarn.application_options import ApplicationOptions
 from flowyarn.deployment.yarn.application_tokens import application_tokens
 from flowyarn.deployment.yarn.environment import ShippedEnvironment, ship_environment
@@ -27,13 +27,13 @@ from flowyarn.deployment.yarn.rest_submission import RestSubmitter
 from flowyarn.deployment.yarn.skein_client import SkeinDriver, classes, new_security
 from flowyarn.deployment.yarn.yarn_cluster import flowyarn_folder, skein_folder
 from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError
-from flowyarn.hadoop.application_folder import (
+from flowyarn.hadoop.application_directory import (
     ApplicationFolder,
     application_folders,
     remove_results,
 )
 from flowyarn.hadoop.hdfs import filesystem
-from flowyarn.hadoop.tokens import Token
+from flowyarn.hadoop.security.tokens import Token
 from flowyarn.system.clock import SystemClock
 
 T = TypeVar("T")

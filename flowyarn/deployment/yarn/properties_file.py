@@ -22,7 +22,7 @@ from pathlib import Path
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterError, ConfigurationError
-from flowyarn.system.run_folder import run_folder
+from flowyarn.system.run_directory import run_folder
 from flowyarn.system.standard_streams import say
 from flowyarn.system.user import user_name
 

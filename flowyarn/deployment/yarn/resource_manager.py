@@ -16,9 +16,9 @@ from urllib.parse import quote, urlencode
 
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
-from flowyarn.hadoop.gssapi import GssError
-from flowyarn.hadoop.kerberos import cluster_opener, refused
-from flowyarn.hadoop.tokens import Token
+from flowyarn.hadoop.security.gssapi import GssError
+from flowyarn.hadoop.security.kerberos import cluster_opener, refused
+from flowyarn.hadoop.security.tokens import Token
 from flowyarn.system.standard_streams import say
 
 #: How long one answer may take (s).

@@ -27,7 +27,7 @@ from flowyarn.deployment.yarn.skein_client import (
 from flowyarn.deployment.yarn.yarn_cluster import skein_folder
 from flowyarn.errors import ClusterError
 from flowyarn.hadoop.hdfs import filesystem
-from flowyarn.hadoop.tokens import Token
+from flowyarn.hadoop.security.tokens import Token
 
 if TYPE_CHECKING:
     from fsspec import AbstractFileSystem

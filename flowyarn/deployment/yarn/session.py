@@ -10,8 +10,8 @@ import time
 from collections.abc import Callable, Iterator
 from types import FrameType
 
-from flowyarn.deployment.interrupts import ending_signals
-from flowyarn.deployment.wait_line import WaitLine
+from flowyarn.deployment.program.interrupts import ending_signals
+from flowyarn.deployment.status_line import WaitLine
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 from flowyarn.errors import ClusterError, FlowyarnError
 from flowyarn.system.standard_streams import say

@@ -28,10 +28,10 @@ from typing import Any
 from flowyarn.deployment.yarn.application_options import Acl
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.errors import ClusterError, ConfigurationError, FlowyarnError
-from flowyarn.hadoop.gssapi import GssError, copy_ticket
-from flowyarn.hadoop.kerberos import refused
+from flowyarn.hadoop.security.gssapi import GssError, copy_ticket
+from flowyarn.hadoop.security.kerberos import refused
 from flowyarn.system.standard_streams import say
-from flowyarn_engine.entrypoint.yarn_supervisor import NO_SIGNAL_HANDLERS
+from flowyarn_engine.entrypoint.yarn.supervisor import NO_SIGNAL_HANDLERS
 
 #: Options for JVMs with little to do: less compilation, one thread for garbage collection, shared
 #: classes.

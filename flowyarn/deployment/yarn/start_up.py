@@ -6,11 +6,11 @@ import time
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.deployment.wait_line import WaitLine
+from flowyarn.deployment.status_line import WaitLine
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.deployment.yarn.failure_logs import last_words
 from flowyarn.deployment.yarn.resource_manager import ApplicationReport
-from flowyarn.deployment.yarn.waiting import (
+from flowyarn.deployment.yarn.startup_diagnosis import (
     asked_and_free,
     beyond_queue,
     first_line,
@@ -19,7 +19,7 @@ from flowyarn.deployment.yarn.waiting import (
 )
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 from flowyarn.errors import ClusterError, FlowyarnError, NoResourceError
-from flowyarn.hadoop.application_folder import JobManagerAddress
+from flowyarn.hadoop.application_directory import JobManagerAddress
 
 #: How often YARN is asked while a cluster starts (s).
 POLL_S = 0.2

@@ -24,7 +24,7 @@ from flowyarn.errors import (
     FlowyarnError,
     UsageError,
 )
-from flowyarn.hadoop.application_folder import (
+from flowyarn.hadoop.application_directory import (
     ApplicationFolder,
     JobManagerAddress,
     JobResult,

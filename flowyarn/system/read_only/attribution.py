@@ -23,12 +23,12 @@ from weakref import WeakKeyDictionary
 _USER_CODE_CALLERS: Final = (
     "flowyarn.cep",
     "flowyarn.datastream",
-    "flowyarn.deployment.entry",
-    "flowyarn.deployment.program_run",
+    "flowyarn.deployment.program.entry_point",
+    "flowyarn.deployment.program.runner",
     "flowyarn.system.cloudpickle_io",
     "flowyarn.table",
-    "flowyarn.testing.call_again",
-    "flowyarn.testing.own_record",
+    "flowyarn.testing.failed_call_replay",
+    "flowyarn.tools.debug.single_record",
     "flowyarn_engine.network.partitioner",
     "flowyarn_engine.operators",
 )
@@ -36,13 +36,13 @@ _USER_CODE_CALLERS: Final = (
 #: free of side effects. The code that they call may connect wherever it is defined.
 _DECLARED_CALLERS: Final = (
     "flowyarn.connectors.hybrid_source",
-    "flowyarn.connectors.source_reader",
-    "flowyarn.connectors.split_assigner",
-    "flowyarn.deployment.rehearsed_job",
+    "flowyarn.io.source_reader",
+    "flowyarn.io.split_assigner",
+    "flowyarn.tools.rehearse.graph_rewrite",
     "flowyarn.table.catalog_overlay",
     "flowyarn.table.connectors",
-    "flowyarn.table.operators.lookup",
-    "flowyarn.table.outside_tables",
+    "flowyarn.table.runtime.operators.lookup",
+    "flowyarn.table.catalog_backend",
     "flowyarn_engine.coordination",
     "flowyarn_engine.operators.sources.operator",
 )

@@ -19,15 +19,15 @@ from flowyarn.system.plugins import Plugins
 from flowyarn.system.read_only import is_read_only, require_declaration
 from flowyarn.system.text import nearest
 from flowyarn.table.connectors.base import SINK_PARALLELISM, Accepts, Connector
-from flowyarn.table.operators.lookup import TableLookup
 from flowyarn.table.plan.expressions import Expression
+from flowyarn.table.runtime.operators.lookup import TableLookup
 from flowyarn.table.table_descriptor import TableDescriptor
 
 #: Connectors by their names in CREATE TABLE.
 _CONNECTORS: Final = Plugins(
     "flowyarn.connectors",
     {
-        "blackhole": "flowyarn.connectors.simple:Blackhole",
+        "blackhole": "flowyarn.connectors.print_blackhole:Blackhole",
         "datagen": "flowyarn.connectors.datagen:DataGen",
         "delta": "flowyarn.connectors.delta.table:DeltaTable",
         "elasticsearch-7": "flowyarn.connectors.elasticsearch.table:ElasticsearchTable",
@@ -40,7 +40,7 @@ _CONNECTORS: Final = Plugins(
         "old-csv": "flowyarn.connectors.files.old_csv_table:OldCsvTable",
         "opensearch": "flowyarn.connectors.elasticsearch.table:OpenSearchTable",
         "postgres-cdc": "flowyarn.connectors.cdc.postgres.table:PostgresCdc",
-        "print": "flowyarn.connectors.simple:Print",
+        "print": "flowyarn.connectors.print_blackhole:Print",
         "upsert-kafka": "flowyarn.connectors.kafka.table:UpsertKafkaTable",
     },
 )

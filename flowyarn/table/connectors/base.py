@@ -6,14 +6,14 @@ from collections.abc import Collection, Mapping, Sequence
 from enum import Enum
 from typing import Any, Final
 
+from flowyarn.common.units import parse_duration
 from flowyarn.common.watermark_strategy import WatermarkStrategy
-from flowyarn.config.units import parse_duration
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataType
 from flowyarn.system.text import nearest
-from flowyarn.table.operators.lookup import TableLookup
 from flowyarn.table.plan.expressions import Expression
+from flowyarn.table.runtime.operators.lookup import TableLookup
 from flowyarn.table.table_descriptor import TableDescriptor
 
 #: The option that makes a table emit a watermark after each row, instead of periodically.

@@ -7,7 +7,9 @@ from typing import Any
 
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.common.watermark_strategy import WatermarkStrategy
-from flowyarn.connectors.base import (
+from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
+from flowyarn.errors import ReadOnlyError
+from flowyarn.io.base import (
     Sink,
     SinkWriter,
     SinkWriterContext,
@@ -16,10 +18,8 @@ from flowyarn.connectors.base import (
     SourceReaderContext,
     SplitEnumeratorContext,
 )
-from flowyarn.connectors.source_reader import PositionedSplit, SourceReaderBase, SplitReader
-from flowyarn.connectors.split_assigner import FixedSplitEnumerator
-from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
-from flowyarn.errors import ReadOnlyError
+from flowyarn.io.source_reader import PositionedSplit, SourceReaderBase, SplitReader
+from flowyarn.io.split_assigner import FixedSplitEnumerator
 from flowyarn.records.data_types import DataTypes
 from flowyarn.table.connectors.base import Accepts, Connector
 from flowyarn.table.table_descriptor import PendingChange, TableDescriptor

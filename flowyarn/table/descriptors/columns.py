@@ -9,7 +9,7 @@ from typing import Self
 from flowyarn.errors import ProgramError
 from flowyarn.records.data_types import LENGTH_MAX, DataType
 from flowyarn.table.descriptors.options import Descriptor
-from flowyarn.table.expression_texts import as_old_type
+from flowyarn.table.string_expressions import as_old_type
 from flowyarn.table.table_schema import TableSchema
 from flowyarn.util.java_names import no_jvm
 

@@ -8,7 +8,7 @@ from typing import Any, Self
 from flowyarn.common.config_options import format_value
 from flowyarn.errors import check_argument
 from flowyarn.records.data_types import DataType, RowField, RowType
-from flowyarn.table.expression_texts import as_old_type
+from flowyarn.table.string_expressions import as_old_type
 from flowyarn.table.table_schema import TableSchema
 from flowyarn.util.java_names import no_jvm
 

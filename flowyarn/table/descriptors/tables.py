@@ -13,7 +13,7 @@ from flowyarn.table.descriptors.columns import DescribedColumn, Schema
 from flowyarn.table.descriptors.options import ConnectorDescriptor, FormatDescriptor, OldCsv
 from flowyarn.table.expression import Expression, TimePointUnit
 from flowyarn.table.expressions import call, col, lit, source_watermark
-from flowyarn.table.plan.type_rules import INTEGERS
+from flowyarn.table.functions.type_rules import INTEGERS
 from flowyarn.table.table_descriptor import TableDescriptor
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from flowyarn.errors import SqlError
 from flowyarn.records.conversion import all_fit
-from flowyarn.records.data_types import DataType, DataTypes
+from flowyarn.records.data_types import EXACT, DataType, DataTypes
 from flowyarn.table.functions.not_a_number import (
     findable,
     given,
@@ -27,8 +27,8 @@ from flowyarn.table.functions.not_a_number import (
     lesser,
     place_of,
 )
-from flowyarn.table.functions.operators import EXACT, divide, fitting
-from flowyarn.table.plan.type_rules import FLOATS, NUMBERS, TEXTS, with_nullability
+from flowyarn.table.functions.operators import divide, fitting
+from flowyarn.table.functions.type_rules import FLOATS, NUMBERS, TEXTS, with_nullability
 
 #: Integer types -> the codes of `struct` by which overflows are found.
 _CODES: Final = {"TINYINT": "b", "SMALLINT": "h", "INT": "i", "BIGINT": "q"}

@@ -8,11 +8,11 @@ from collections.abc import Callable, Sequence
 from decimal import Decimal, InvalidOperation
 from typing import Any, Final
 
+from flowyarn.common.java_format import java_float
 from flowyarn.records.data_types import LENGTH_MAX, DataType, DataTypes, RowType
-from flowyarn.records.java_format import java_float
 from flowyarn.table.functions.operators import BITS, fitting
-from flowyarn.table.functions.times import EPOCH, from_local, to_local
-from flowyarn.table.plan.type_rules import BYTES, INTEGERS, TEXTS, TIMESTAMPS, same_kind
+from flowyarn.table.functions.temporal import EPOCH, from_local, to_local
+from flowyarn.table.functions.type_rules import BYTES, INTEGERS, TEXTS, TIMESTAMPS, same_kind
 
 #: Casts a value that is not NULL. Raises ValueError if the value cannot be represented in the new
 #: type.

@@ -7,7 +7,7 @@ from typing import Any
 
 from flowyarn.records.data_types import DataType, DataTypes, RowField, RowType
 from flowyarn.table.functions.registry import builtin, first
-from flowyarn.table.plan.type_rules import common_type, with_nullability
+from flowyarn.table.functions.type_rules import common_type, with_nullability
 
 
 def _array_type(types: Sequence[DataType]) -> DataType | None:

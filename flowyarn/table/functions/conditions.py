@@ -10,7 +10,7 @@ from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataType, DataTypes
 from flowyarn.table.functions.not_a_number import greater, lesser
 from flowyarn.table.functions.registry import builtin
-from flowyarn.table.plan.type_rules import common_type, comparable_type, with_nullability
+from flowyarn.table.functions.type_rules import common_type, comparable_type, with_nullability
 
 
 def _first_with_value(types: Sequence[DataType]) -> DataType | None:

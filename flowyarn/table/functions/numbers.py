@@ -9,10 +9,9 @@ from collections.abc import Callable, Sequence
 from decimal import ROUND_CEILING, ROUND_DOWN, ROUND_FLOOR, ROUND_HALF_UP, Decimal
 from typing import Any
 
-from flowyarn.records.data_types import DataType, DataTypes
-from flowyarn.table.functions.operators import EXACT
+from flowyarn.records.data_types import EXACT, DataType, DataTypes
 from flowyarn.table.functions.registry import builtin, first
-from flowyarn.table.plan.type_rules import bounded_decimal
+from flowyarn.table.functions.type_rules import bounded_decimal
 
 _DOUBLE = DataTypes.DOUBLE()
 
@@ -130,7 +129,7 @@ def _rounded(value: Any, digits: int, rounding: str) -> Any:
 def floor(value: Any, unit: str | None = None) -> Any:
     """The next whole number below, or the beginning of a time's unit."""
     if unit is not None:
-        from flowyarn.table.functions.times import floor_time
+        from flowyarn.table.functions.temporal import floor_time
 
         return floor_time(value, unit)
     return _rounded(value, 0, ROUND_FLOOR)
@@ -140,7 +139,7 @@ def floor(value: Any, unit: str | None = None) -> Any:
 def ceiling(value: Any, unit: str | None = None) -> Any:
     """The next whole number above, or the end of a time's unit."""
     if unit is not None:
-        from flowyarn.table.functions.times import ceiling_time
+        from flowyarn.table.functions.temporal import ceiling_time
 
         return ceiling_time(value, unit)
     return _rounded(value, 0, ROUND_CEILING)

@@ -7,19 +7,17 @@ import operator
 import re
 from collections.abc import Callable, Sequence
 from ctypes import c_float
-from decimal import ROUND_HALF_UP, Context, Decimal
+from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Final
 
 from flowyarn.records.conversion import wrapped
-from flowyarn.records.data_types import DataType, DataTypes
+from flowyarn.records.data_types import EXACT, DataType, DataTypes
 from flowyarn.table.functions.registry import builtin
-from flowyarn.table.plan.type_rules import INTERVALS, NUMBERS, arithmetic_type, comparable_type
+from flowyarn.table.functions.type_rules import INTERVALS, NUMBERS, arithmetic_type, comparable_type
 
 BITS: Final = {"TINYINT": 8, "SMALLINT": 16, "INT": 32, "BIGINT": 64}
 
-#: The context of exact arithmetic: wide enough for a product of two numbers with 38 digits.
-EXACT: Final = Context(prec=80, rounding=ROUND_HALF_UP)
 
 _BOOLEAN: Final = DataTypes.BOOLEAN()
 
@@ -62,7 +60,7 @@ def _result_of(sign: str) -> Callable[[Sequence[DataType]], DataType | None]:
 
 
 def _plus(left: Any, right: Any) -> Any:
-    from flowyarn.table.functions.times import add_interval
+    from flowyarn.table.functions.temporal import add_interval
 
     for time, interval in ((left, right), (right, left)):
         if hasattr(time, "isoformat"):
@@ -71,7 +69,7 @@ def _plus(left: Any, right: Any) -> Any:
 
 
 def _minus(left: Any, right: Any) -> Any:
-    from flowyarn.table.functions.times import add_interval
+    from flowyarn.table.functions.temporal import add_interval
 
     return add_interval(left, -right) if hasattr(left, "isoformat") else left - right
 
@@ -266,8 +264,8 @@ def _logical(types: Sequence[DataType]) -> DataType:
     return DataTypes.BOOLEAN(any(data_type.nullable for data_type in types))
 
 
-#: AND and OR are usually not called: `flowyarn.table.evaluation` generates code for them that skips
-#: the second operand if the first decides.
+#: AND and OR are usually not called: `flowyarn.table.runtime.evaluation` generates code for them
+#: that skips the second operand if the first decides.
 @builtin("AND", "boolean, boolean", _logical, strict=False)
 def both(left: bool | None, right: bool | None) -> bool | None:
     """Whether both are true; NULL is not known."""

@@ -9,7 +9,7 @@ from functools import cache
 from typing import Any, Final, Literal, TypeVar
 
 from flowyarn.records.data_types import DataType
-from flowyarn.table.plan.type_rules import BYTES, FLOATS, INTEGERS, NUMBERS, TEXTS, TIMESTAMPS
+from flowyarn.table.functions.type_rules import BYTES, FLOATS, INTEGERS, NUMBERS, TEXTS, TIMESTAMPS
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -101,9 +101,9 @@ _MODULES: Final = (
     "json",
     "numbers",
     "operators",
-    "outside",
-    "texts",
-    "times",
+    "external_conversion",
+    "strings",
+    "temporal",
 )
 _functions: dict[str, BuiltIn] = {}
 

@@ -1,7 +1,7 @@
 """Typed expressions: data, never code. They compute a value of a row of some relation.
 
-Specs carry them to the tasks, where `flowyarn.table.evaluation` makes them into Python functions
-and Arrow calls.
+Specs carry them to the tasks, where `flowyarn.table.runtime.evaluation` makes them into Python
+functions and Arrow calls.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from flowyarn.records.data_types import DataType, DataTypes
-from flowyarn.table.plan.type_rules import INTEGERS, TEXTS
-from flowyarn.table.sql.chains import chained
+from flowyarn.table.functions.type_rules import INTEGERS, TEXTS
+from flowyarn.table.sql.balanced_trees import chained
 
 
 @dataclass(frozen=True)

@@ -189,7 +189,7 @@ def _any_of(columns: Iterable[int | None]) -> Family:
 
 
 def _nullable(fields: tuple[RowField, ...], nullable: bool) -> tuple[RowField, ...]:
-    from flowyarn.table.plan.type_rules import with_nullability
+    from flowyarn.table.functions.type_rules import with_nullability
 
     if not nullable:
         return fields

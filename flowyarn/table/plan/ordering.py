@@ -221,7 +221,7 @@ class Pick:
     @property
     def data_type(self) -> DataType:
         """The type of the value, which may be NULL."""
-        from flowyarn.table.plan.type_rules import with_nullability
+        from flowyarn.table.functions.type_rules import with_nullability
 
         if self.aggregate is not None:
             return self.aggregate.data_type

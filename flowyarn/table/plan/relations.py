@@ -15,6 +15,7 @@ from itertools import combinations
 from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.records.data_types import DataType, RowField
+from flowyarn.table.functions.type_rules import common_type
 from flowyarn.table.plan.expressions import (
     Apply,
     Constant,
@@ -32,11 +33,10 @@ from flowyarn.table.plan.traits import (
     joined,
     renamed,
 )
-from flowyarn.table.plan.type_rules import common_type
 
 if TYPE_CHECKING:
     from flowyarn.datastream import DataStream
-    from flowyarn.table.plan.source_time import Watermarks
+    from flowyarn.table.binder.source_watermarks import Watermarks
     from flowyarn.table.plan.windows import WindowColumns
     from flowyarn.table.table_descriptor import TableDescriptor
 

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from flowyarn.records.data_types import DataType, DataTypes
-from flowyarn.table.sql.chains import chained
+from flowyarn.table.sql.balanced_trees import chained
 from flowyarn.table.sql.json_calls import JSON_CALLS, json_aggregate, json_call
 from flowyarn.table.sql.nodes import (
     AllQuery,

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from itertools import combinations
 from typing import Final
 
-from flowyarn.config.units import parse_duration
+from flowyarn.common.units import parse_duration
 from flowyarn.table.sql.expressions import ExpressionParser
 from flowyarn.table.sql.nodes import (
     Alias,

@@ -1,7 +1,12 @@
 """Relations become streams, each of the operators that carry them out."""
 
-from flowyarn.table.translation import groups, joins, row_by_row, sources  # noqa: F401
-from flowyarn.table.translation.constants import constant_rows
-from flowyarn.table.translation.core import Settings, Translation
+from flowyarn.table.translation import (
+    joins,  # noqa: F401
+    keyed,  # noqa: F401
+    per_row,  # noqa: F401
+    sources,  # noqa: F401
+)
+from flowyarn.table.translation.constant_queries import constant_rows
+from flowyarn.table.translation.core import Translation
 
-__all__ = ["Settings", "Translation", "constant_rows"]
+__all__ = ["Translation", "constant_rows"]

@@ -11,7 +11,7 @@ from __future__ import annotations
 import hashlib
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import singledispatch
 from typing import Any
 
@@ -26,43 +26,23 @@ from flowyarn.datastream.transformations import (
 )
 from flowyarn.records.data_types import DataType, DataTypes
 from flowyarn.table import connectors
-from flowyarn.table.evaluation.calculation import Calculation
-from flowyarn.table.evaluation.types import row_type
-from flowyarn.table.functions.outside import changes
-from flowyarn.table.operators.changes import Changes
-from flowyarn.table.operators.remembering import Remembered, RowsOf
-from flowyarn.table.operators.windows import OfWindows
-from flowyarn.table.plan.builder import identity, project
+from flowyarn.table.binder.builder import identity, project
+from flowyarn.table.functions.external_conversion import changes
+from flowyarn.table.functions.type_rules import FLOATS
 from flowyarn.table.plan.expressions import Apply, Expression, Reference, hidden_constants
 from flowyarn.table.plan.relations import Calc, Relation, StateTtl, StreamScan, TableScan, all_of
+from flowyarn.table.plan.settings import Settings
 from flowyarn.table.plan.traits import EVERYTHING, Needs
-from flowyarn.table.plan.type_rules import FLOATS
 from flowyarn.table.plan.windows import WindowColumns
-from flowyarn.table.translation.computing import computed
+from flowyarn.table.runtime.evaluation.calculation import Calculation
+from flowyarn.table.runtime.evaluation.types import row_type
+from flowyarn.table.runtime.operators.changelog import Changes
+from flowyarn.table.runtime.operators.non_deterministic import Remembered, RowsOf
+from flowyarn.table.runtime.operators.windows import OfWindows
+from flowyarn.table.translation.calc import computed
 
 #: The type of the extra column behind a row that says how the row changes the table.
 KIND = DataTypes.TINYINT(False)
-
-
-@dataclass(frozen=True)
-class Settings:
-    """What the session says of its jobs.
-
-    Attributes:
-        zone: the name of its time zone.
-        batch: final results only.
-        ttl_ms: how long state is kept that nobody uses; 0: for ever.
-        combines: GROUP BY may tell the changes of a batch together.
-        drops_nulls: rows without a value that a table needs are not written; else the job fails.
-        idle_timeout_ms: for how long a source waits for records before it counts as idle; 0: never.
-    """
-
-    zone: str = "UTC"
-    batch: bool = False
-    ttl_ms: int = 0
-    idle_timeout_ms: int = 0
-    combines: bool = False
-    drops_nulls: bool = False
 
 
 class Translation:
@@ -137,7 +117,7 @@ class Translation:
         Args:
             relation: what they belong to.
             needs: what the consumer needs of them.
-            local_times: see `flowyarn.table.evaluation.types.row_type`.
+            local_times: see `flowyarn.table.runtime.evaluation.types.row_type`.
             keys: columns: rows that agree in them go to the same subtask.
             in_one_place: all go to one subtask.
         """
@@ -302,7 +282,9 @@ def described(stream: DataStream, relation: Relation) -> DataStream:
 
 
 def changed(function: str, relation: Relation) -> list[tuple[str, Expression]]:
-    """A relation's columns, changed by a function of `flowyarn.table.functions.outside`."""
+    """A relation's columns, changed by a function of
+    `flowyarn.table.functions.external_conversion`.
+    """
     return [
         (name, Apply(one.data_type, function, (one,)) if changes(function, one.data_type) else one)
         for name, one in identity(relation)

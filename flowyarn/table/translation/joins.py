@@ -10,8 +10,13 @@ from flowyarn.datastream import DataStream, KeyedStream
 from flowyarn.datastream import operator_specs as specs
 from flowyarn.datastream.output_types import UNKNOWN
 from flowyarn.records.data_types import DataTypes
-from flowyarn.table.operators.interval_join import IntervalPairs, OuterIntervalJoin
-from flowyarn.table.operators.join import (
+from flowyarn.table.binder.builder import filtered, identity
+from flowyarn.table.plan.expressions import Apply, Expression
+from flowyarn.table.plan.joins import Interval, Join, TemporalJoin
+from flowyarn.table.plan.relations import Relation
+from flowyarn.table.plan.traits import Needs
+from flowyarn.table.runtime.operators.interval_join import IntervalPairs, OuterIntervalJoin
+from flowyarn.table.runtime.operators.join import (
     JoinAtEnd,
     Matching,
     Pairing,
@@ -19,12 +24,7 @@ from flowyarn.table.operators.join import (
     VersionJoin,
     WindowJoin,
 )
-from flowyarn.table.operators.windows import OfWindows
-from flowyarn.table.plan.builder import filtered, identity
-from flowyarn.table.plan.expressions import Apply, Expression
-from flowyarn.table.plan.joins import Interval, Join, TemporalJoin
-from flowyarn.table.plan.relations import Relation
-from flowyarn.table.plan.traits import Needs
+from flowyarn.table.runtime.operators.windows import OfWindows
 from flowyarn.table.translation.core import Translation, one_key, translate
 
 

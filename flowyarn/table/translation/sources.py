@@ -5,17 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.types import Row
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.datastream import DataStream
 from flowyarn.datastream import operator_specs as specs
 from flowyarn.datastream.functions import ProcessFunction
 from flowyarn.errors import ProgramError, SqlError
-from flowyarn.records.batch import NO_TIMESTAMP
 from flowyarn.table import connectors
-from flowyarn.table.evaluation.types import record_type
-from flowyarn.table.operators.windows import to_time
-from flowyarn.table.plan.builder import identity
+from flowyarn.table.binder.builder import identity
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.plan.relations import (
     AssignTime,
@@ -26,7 +24,9 @@ from flowyarn.table.plan.relations import (
     TableScan,
 )
 from flowyarn.table.plan.traits import Needs
-from flowyarn.table.translation.computing import computed
+from flowyarn.table.runtime.evaluation.types import record_type
+from flowyarn.table.runtime.operators.windows import to_time
+from flowyarn.table.translation.calc import computed
 from flowyarn.table.translation.core import Translation, changed, described, translate
 
 

@@ -11,8 +11,8 @@ from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnec
 from typing import Final, TypeVar
 from urllib.parse import urlencode, urlsplit
 
-from flowyarn.connectors.backoff import PATIENCE_S, OutageLog, growing_pauses, sleep
 from flowyarn.errors import ConfigurationError, FlowyarnError, ServiceError
+from flowyarn.io.retry import PATIENCE_S, OutageLog, growing_pauses, sleep
 
 T = TypeVar("T")
 

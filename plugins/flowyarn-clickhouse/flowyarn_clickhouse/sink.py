@@ -11,10 +11,10 @@ import pyarrow as pa
 
 from flowyarn.common.typeinfo import RowTypeInfo
 from flowyarn.common.types import RowKind, row_maker
-from flowyarn.connectors.backoff import START_PATIENCE_S
-from flowyarn.connectors.base import Sink, SinkWriter, SinkWriterContext
 from flowyarn.errors import OutputError
 from flowyarn.formats.parquet import ParquetBulkWriters
+from flowyarn.io.base import Sink, SinkWriter, SinkWriterContext
+from flowyarn.io.retry import START_PATIENCE_S
 from flowyarn.records.arrow import columns_from_rows
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import RowType

@@ -9,11 +9,11 @@ from typing import Any, Final
 import pyarrow as pa
 
 from flowyarn.common.typeinfo import RowTypeInfo
-from flowyarn.connectors.base import Source, SourceReaderContext, SplitEnumeratorContext
-from flowyarn.connectors.source_reader import Block, PositionedSplit, SourceReaderBase, SplitReader
-from flowyarn.connectors.split_assigner import FixedSplitEnumerator
 from flowyarn.errors import ConfigurationError, InputError
 from flowyarn.formats.column_files import column_type
+from flowyarn.io.base import Source, SourceReaderContext, SplitEnumeratorContext
+from flowyarn.io.source_reader import Block, PositionedSplit, SourceReaderBase, SplitReader
+from flowyarn.io.split_assigner import FixedSplitEnumerator
 from flowyarn.records.arrow import cast_column
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import DataType, RowType

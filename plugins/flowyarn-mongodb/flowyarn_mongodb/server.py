@@ -11,8 +11,8 @@ from pymongo import MongoClient, uri_parser
 from pymongo.collection import Collection
 from pymongo.errors import BulkWriteError, ConnectionFailure, OperationFailure, PyMongoError
 
-from flowyarn.connectors.backoff import PATIENCE_S, OutageLog, growing_pauses, sleep
 from flowyarn.errors import ConfigurationError, FlowyarnError
+from flowyarn.io.retry import PATIENCE_S, OutageLog, growing_pauses, sleep
 
 T = TypeVar("T")
 

@@ -9,9 +9,9 @@ from bson.objectid import ObjectId
 from pymongo import DeleteOne, UpdateOne
 
 from flowyarn.common import RowKind
-from flowyarn.connectors.backoff import START_PATIENCE_S
-from flowyarn.connectors.base import Sink, SinkWriter, SinkWriterContext
 from flowyarn.errors import OutputError
+from flowyarn.io.base import Sink, SinkWriter, SinkWriterContext
+from flowyarn.io.retry import START_PATIENCE_S
 from flowyarn.records.batch import RecordBatch
 from flowyarn_mongodb.server import MongoCollection
 from flowyarn_mongodb.values import to_document

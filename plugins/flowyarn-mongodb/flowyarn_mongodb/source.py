@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from flowyarn.common.typeinfo import RowTypeInfo
-from flowyarn.connectors.base import Source, SourceReaderContext, SplitEnumeratorContext
-from flowyarn.connectors.source_reader import Block, PositionedSplit, SourceReaderBase, SplitReader
-from flowyarn.connectors.split_assigner import FixedSplitEnumerator
 from flowyarn.errors import InputError
+from flowyarn.io.base import Source, SourceReaderContext, SplitEnumeratorContext
+from flowyarn.io.source_reader import Block, PositionedSplit, SourceReaderBase, SplitReader
+from flowyarn.io.split_assigner import FixedSplitEnumerator
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import RowType
 from flowyarn_mongodb.server import MongoCollection

@@ -15,9 +15,9 @@ from unittest.mock import patch
 from flowyarn.datastream import DataStream, RuntimeContext
 from flowyarn.datastream import operator_specs as specs
 from flowyarn.datastream.functions import ProcessFunction
-from flowyarn.table.operators.windows import to_ms
 from flowyarn.table.plan.relations import ROWTIME, Relation, StreamScan, TableScan
 from flowyarn.table.plan.traits import Columns, Needs, Traits, holds_for
+from flowyarn.table.runtime.operators.windows import to_ms
 from flowyarn.table.translation import core
 
 Record = tuple[Any, ...]

@@ -12,10 +12,10 @@ from deadline import DEADLINE_S
 
 from flowyarn.common.job_execution_result import JobExecutionResult
 from flowyarn.common.job_id import JobID
-from flowyarn.connectors.base import InputStatus
 from flowyarn.datastream import context as context_module
 from flowyarn.datastream.context import ContextEnvironment, set_context
 from flowyarn.datastream.stream_execution_environment import StreamExecutionEnvironment
+from flowyarn.io.base import InputStatus
 from flowyarn.system.clock import ManualClock
 from flowyarn_engine.metrics.registry import OperatorMetricGroup
 

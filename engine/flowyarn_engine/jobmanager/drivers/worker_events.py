@@ -5,7 +5,11 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from flowyarn_engine.jobmanager.workers import WorkerAllocated, WorkerEnded, WorkersWait
+from flowyarn_engine.jobmanager.resourcemanager.workers import (
+    WorkerAllocated,
+    WorkerEnded,
+    WorkersWait,
+)
 
 logger = logging.getLogger(__name__)
 

@@ -18,9 +18,9 @@ from typing import Any, Final
 
 from flowyarn.errors import ConfigurationError
 from flowyarn.hadoop import site_files
-from flowyarn.hadoop.gssapi import Keytab
-from flowyarn.hadoop.kerberos import cluster_opener
-from flowyarn.hadoop.tokens import RESOURCE_MANAGER_KIND, container_credentials
+from flowyarn.hadoop.security.gssapi import Keytab
+from flowyarn.hadoop.security.kerberos import cluster_opener
+from flowyarn.hadoop.security.tokens import RESOURCE_MANAGER_KIND, container_credentials
 
 #: How long YARN may take to answer (s).
 TIMEOUT_S: Final = 2.0

@@ -16,10 +16,10 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from flowyarn.common.fields import column_indices
 from flowyarn.records.batch import KeyNumbers
-from flowyarn.records.fields import column_indices
 from flowyarn_engine.keys.key_index import KeyIndex
-from flowyarn_engine.operators.aggregates.kinds import Aggregate
+from flowyarn_engine.operators.aggregates.builtin import Aggregate
 from flowyarn_engine.state.table import PIECE_ENTRIES, StateTable
 
 Array = npt.NDArray[Any]

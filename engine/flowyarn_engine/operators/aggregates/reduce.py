@@ -13,7 +13,7 @@ from flowyarn.datastream.operator_specs import OperatorBlob, ReduceSpec
 from flowyarn.datastream.transformations import key_field
 from flowyarn.expressions.tree import Argument, Field, Items, Node
 from flowyarn.records.batch import RecordBatch
-from flowyarn_engine.keys.usable import usable_of
+from flowyarn_engine.keys.validation import usable_of
 from flowyarn_engine.operators.functions.function_operator import (
     CHUNK_ROWS_MAX,
     FunctionOperator,

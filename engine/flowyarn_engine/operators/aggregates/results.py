@@ -29,7 +29,7 @@ from flowyarn.common.typeinfo import (
 from flowyarn.datastream.operator_specs import FieldAggregate
 from flowyarn.records.conversion import all_fit, wrapped
 from flowyarn.records.values import as_it_is
-from flowyarn_engine.operators.aggregates.kinds import Aggregate, aggregate_of
+from flowyarn_engine.operators.aggregates.builtin import Aggregate, aggregate_of
 from flowyarn_engine.operators.records import replace_fields
 
 if TYPE_CHECKING:
@@ -146,8 +146,8 @@ class AggregateResults:
         """
         import pyarrow as pa
 
+        from flowyarn.common.fields import column_indices
         from flowyarn.records.arrow import arrow_type
-        from flowyarn.records.fields import column_indices
 
         arrays = list(keys) if self._are_tuples else []
         for column, value_type, fit in zip(values, self._values, self._fits, strict=True):

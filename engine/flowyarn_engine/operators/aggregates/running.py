@@ -147,8 +147,8 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         """On columns; None where rows are needed after all."""
         import pyarrow as pa
 
+        from flowyarn.common.fields import column_indices
         from flowyarn.records.arrow import hold_values
-        from flowyarn.records.fields import column_indices
         from flowyarn_engine.operators.aggregates.arrays import field_columns
 
         results, columns = self._results, batch.columns()
@@ -271,7 +271,7 @@ def _with_fields(
     """Columns with some fields as in other records: `which` of them for each, or one for one."""
     import pyarrow as pa
 
-    from flowyarn.records.fields import reader
+    from flowyarn.common.fields import reader
 
     for index in fields:
         field = columns.schema.field(index)

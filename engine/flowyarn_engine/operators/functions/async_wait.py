@@ -22,9 +22,10 @@ from functools import partial
 from itertools import chain, islice
 from typing import Any, Final
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.operator_specs import AsyncWaitSpec
 from flowyarn.errors import ProgramError
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import RecordBatch
 from flowyarn.system.text import short
 from flowyarn_engine.network.elements import StreamStatus, Watermark
 from flowyarn_engine.operators.functions.function_operator import (

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.operator_specs import BroadcastProcessSpec
 from flowyarn.datastream.process_functions import (
     BroadcastProcessFunction,
@@ -12,7 +13,7 @@ from flowyarn.datastream.process_functions import (
 )
 from flowyarn.datastream.time_domain import TimeDomain
 from flowyarn.errors import StateError
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.operators.functions.row_process import Call, RowProcessOperator
 from flowyarn_engine.operators.functions.timer_service import UnkeyedTimerService
 from flowyarn_engine.operators.registry import implements

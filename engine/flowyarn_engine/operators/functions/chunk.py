@@ -6,7 +6,8 @@ from array import array
 from itertools import repeat
 from typing import Any, Final
 
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.common.time import NO_TIMESTAMP
+from flowyarn.records.batch import RecordBatch
 
 _NO_TIME: Final = array("q", [NO_TIMESTAMP])
 

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from msgspec.structs import replace as msgspec_replace
 
 from flowyarn.common.configuration import Configuration
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
 from flowyarn.common.types import Row
 from flowyarn.config import options
@@ -32,11 +33,11 @@ from flowyarn.datastream.checkpointed import (
 )
 from flowyarn.datastream.operator_specs import OperatorSpec
 from flowyarn.datastream.transformations import FieldKey, FieldSelector, key_field
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import RecordBatch
 from flowyarn.records.values import as_it_is, own
 from flowyarn_engine.functions.callables import is_ours
 from flowyarn_engine.keys.groups import key_group_range
-from flowyarn_engine.keys.usable import PLAIN_KEYS, usable_of
+from flowyarn_engine.keys.validation import PLAIN_KEYS, usable_of
 from flowyarn_engine.operators.operator import (
     CheckpointRequest,
     Operator,
@@ -47,7 +48,7 @@ from flowyarn_engine.state.operator_state import OperatorStateBackend
 if TYPE_CHECKING:
     from flowyarn_engine.operators.operator import OperatorContext, Output
     from flowyarn_engine.state.backends import KeyedStateBackend
-    from flowyarn_engine.state.of_key import StateOfKey
+    from flowyarn_engine.state.key_state import StateOfKey
     from flowyarn_engine.state.snapshot import Piece
 
 S = TypeVar("S", bound=OperatorSpec)
@@ -104,7 +105,7 @@ def may_use_state(function: Any) -> bool:
 def key_reader(key: Any) -> Callable[[RecordBatch], list[Any]]:
     """How the keys of a batch are computed for a key spec: those the exchange shipped, if any."""
     if isinstance(key, FieldKey):
-        from flowyarn.records.fields import reader
+        from flowyarn.common.fields import reader
 
         evaluate = reader(key.fields)
     else:
@@ -233,7 +234,7 @@ class FunctionOperator(Operator[S]):
         return self._noting_state(steps) if self._notes_state else steps
 
     def _noting_state(self, steps: Iterable[Step]) -> Iterator[Step]:
-        from flowyarn_engine.state.of_key import state_of_key
+        from flowyarn_engine.state.key_state import state_of_key
 
         backend = self.keyed_backend()
         for step in steps:
@@ -350,7 +351,7 @@ class FunctionOperator(Operator[S]):
     def keyed_backend(self) -> KeyedStateBackend:
         """The keyed state of this operator, made when it is first asked for."""
         if self._backend is None:
-            from flowyarn_engine.state.choice import create_keyed_backend
+            from flowyarn_engine.state.factory import create_keyed_backend
 
             assert self.keyed, "keyed state without a key"
             task = self.context.task

@@ -15,12 +15,13 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any, Final
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.functions import ProcessJoinFunction
 from flowyarn.datastream.operator_specs import IntervalJoinSpec
 from flowyarn.datastream.output_tag import OutputTag
 from flowyarn.errors import ProgramError
 from flowyarn.metrics.names import LATE_RECORDS
-from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.records.values import all_immutable
 from flowyarn.system.text import short
 from flowyarn_engine.operators.functions.function_operator import method_of

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from flowyarn.datastream.operator_specs import KeyedProcessSpec, ProcessSpec
 from flowyarn.records.batch import RecordBatch
-from flowyarn_engine.functions.reading import only_reads
+from flowyarn_engine.functions.mutation_analysis import only_reads
 from flowyarn_engine.operators.functions.row_process import RowProcessOperator
 from flowyarn_engine.operators.operator import OperatorContext, Output
 from flowyarn_engine.operators.registry import implements

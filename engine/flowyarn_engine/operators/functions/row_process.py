@@ -15,13 +15,14 @@ from types import GeneratorType
 from typing import Any, Final
 
 from flowyarn.common.configuration import Configuration
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.config import options
 from flowyarn.datastream import process_functions
 from flowyarn.datastream.output_tag import OutputTag
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.time_domain import TimeDomain
 from flowyarn.errors import StateError
-from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.records.values import own
 from flowyarn_engine.functions.callables import is_ours
 from flowyarn_engine.operators.functions.chunk import Chunk as Chunk

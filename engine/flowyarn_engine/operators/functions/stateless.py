@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import count, islice, repeat
 from typing import TYPE_CHECKING, Any
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.operator_specs import (
     FilterSpec,
     FlatMapSpec,
@@ -23,7 +24,7 @@ from flowyarn.datastream.operator_specs import (
     SplitSpec,
 )
 from flowyarn.errors import ProgramError
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import RecordBatch
 from flowyarn.records.values import all_immutable, own, own_all
 from flowyarn_engine.operators.functions.chunk import Chunk
 from flowyarn_engine.operators.functions.column_functions import ColumnFunction

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.timerservice import TimerService
 from flowyarn.errors import ProgramError, StateError
-from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP
+from flowyarn.records.batch import MAX_WATERMARK
 from flowyarn_engine.operators.operator import OperatorContext
 from flowyarn_engine.state.timers import EVENT_TIMERS, PROCESSING_TIMERS
 

@@ -24,15 +24,16 @@ from types import TracebackType
 from typing import Any, Final
 
 from flowyarn.common.configuration import Configuration
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.config import options
-from flowyarn.connectors.base import Committer, Sink, SinkWriter
 from flowyarn.datastream.operator_specs import SinkSpec
 from flowyarn.errors import FlowyarnError
+from flowyarn.io.base import Committer, Sink, SinkWriter
 from flowyarn.metrics import MetricGroup
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import Clock
-from flowyarn.system.standstill import before_writing
+from flowyarn.system.pause_detector import before_writing
 from flowyarn_engine.operators.operator import (
     CheckpointRequest,
     Operator,

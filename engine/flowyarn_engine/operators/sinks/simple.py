@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from flowyarn.connectors.files.text_sinks import strings_of
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.functions import SinkFunction
 from flowyarn.datastream.operator_specs import (
     CollectSpec,
@@ -17,7 +17,8 @@ from flowyarn.datastream.operator_specs import (
     PrintSpec,
 )
 from flowyarn.errors import ClusterError, OutputError
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.io.text_sinks import strings_of
+from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.operators.functions.function_operator import FunctionOperator
 from flowyarn_engine.operators.operator import (
     CheckpointRequest,

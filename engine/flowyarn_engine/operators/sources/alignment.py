@@ -7,10 +7,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.watermark_strategy import WatermarkAlignment
-from flowyarn.connectors.base import SourceReader
 from flowyarn.errors import ConfigurationError
-from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP
+from flowyarn.io.base import SourceReader
+from flowyarn.records.batch import MAX_WATERMARK
 from flowyarn_engine.operators.operator import OperatorContext
 from flowyarn_engine.operators.sources import events
 from flowyarn_engine.operators.sources.watermarks import SplitWatermarks

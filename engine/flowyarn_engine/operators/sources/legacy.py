@@ -22,10 +22,11 @@ from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Any, Final
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.functions import SourceFunction
 from flowyarn.datastream.operator_specs import LegacySourceSpec
 from flowyarn.errors import TaskCancelled
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import RecordBatch
 from flowyarn.records.values import own
 from flowyarn_engine.operators.current_task import current
 from flowyarn_engine.operators.functions.function_operator import FunctionOperator

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import TypeInformation
-from flowyarn.connectors.base import InputStatus, Source, SourceReader
 from flowyarn.datastream.operator_specs import SourceSpec
-from flowyarn.records.batch import NO_TIMESTAMP
+from flowyarn.io.base import InputStatus, Source, SourceReader
 from flowyarn.system.clock import Clock
 from flowyarn_engine.operators.chain_node import ChainOutput
 from flowyarn_engine.operators.functions.called_functions import CalledFunctions
 from flowyarn_engine.operators.functions.column_functions import watched
-from flowyarn_engine.operators.mistakes import restoring
+from flowyarn_engine.operators.non_retryable import restoring
 from flowyarn_engine.operators.operator import (
     CheckpointRequest,
     OperatorContext,

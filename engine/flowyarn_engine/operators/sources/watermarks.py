@@ -11,8 +11,9 @@ when the split ends.
 
 from __future__ import annotations
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.watermark_strategy import WatermarkStrategy
-from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.system.clock import Clock
 from flowyarn_engine.operators.event_time import EventTime
 from flowyarn_engine.operators.operator import Output

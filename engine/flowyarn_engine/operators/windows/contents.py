@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.datastream.functions import AggregateFunction
 from flowyarn.records.values import as_it_is
-from flowyarn_engine.keys.usable import usable_of
+from flowyarn_engine.keys.validation import usable_of
 from flowyarn_engine.operators.aggregates.results import AggregateResults
 from flowyarn_engine.operators.functions.function_operator import reducer
 from flowyarn_engine.state.table import StateTable

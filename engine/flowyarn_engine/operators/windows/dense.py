@@ -14,9 +14,9 @@ from typing import Any, Final
 import numpy as np
 import pyarrow as pa
 
+from flowyarn.common.fields import column_indices
 from flowyarn.records.arrow import hold_values
 from flowyarn.records.batch import KeyNumbers, RecordBatch
-from flowyarn.records.fields import column_indices
 from flowyarn_engine.keys.key_index import KeyIndex
 from flowyarn_engine.operators.aggregates.arrays import (
     CAPACITY_MIN,
@@ -24,7 +24,7 @@ from flowyarn_engine.operators.aggregates.arrays import (
     Array,
     field_columns,
 )
-from flowyarn_engine.operators.aggregates.kinds import Best
+from flowyarn_engine.operators.aggregates.builtin import Best
 from flowyarn_engine.operators.aggregates.results import AggregateResults
 
 _ALL: Final = slice(None)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import repeat
 from typing import Any
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import Types
 from flowyarn.datastream.evictor import TimestampedValue
 from flowyarn.datastream.state import ValueStateDescriptor
@@ -22,7 +23,7 @@ from flowyarn.datastream.window_assigner import (
     MergingWindowAssigner,
 )
 from flowyarn.errors import ProgramError
-from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.records.values import as_it_is
 from flowyarn.system.text import short
 from flowyarn_engine.operators.functions.row_process import Chunk

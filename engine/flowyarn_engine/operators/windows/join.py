@@ -13,7 +13,7 @@ from flowyarn.datastream.functions import FlatJoinFunction, WindowFunction
 from flowyarn.datastream.operator_specs import WindowJoinSpec, WindowSpec
 from flowyarn_engine.operators.functions.function_operator import method_of
 from flowyarn_engine.operators.registry import implements
-from flowyarn_engine.operators.windows.choice import windows_for
+from flowyarn_engine.operators.windows.factory import windows_for
 from flowyarn_engine.operators.windows.operator import WindowOperator
 
 

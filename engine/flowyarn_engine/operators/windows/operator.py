@@ -15,12 +15,13 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.operator_specs import WindowSpec
 from flowyarn.datastream.output_tag import OutputTag
 from flowyarn.datastream.time_domain import TimeDomain
 from flowyarn.datastream.transformations import FieldKey
 from flowyarn.metrics.names import LATE_RECORDS
-from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.records.values import own_all
 from flowyarn_engine.operators.functions.function_operator import CHUNK_ROWS_MAX
 from flowyarn_engine.operators.functions.row_process import Call, Chunk, RowProcessOperator

@@ -6,10 +6,10 @@ from array import array
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.records.batch import NO_TIMESTAMP
+from flowyarn.common.time import NO_TIMESTAMP
 
 if TYPE_CHECKING:
-    from flowyarn_engine.operators.aggregates.kinds import Array
+    from flowyarn_engine.operators.aggregates.builtin import Array
 
 #: With this many records or more numpy is faster than a loop.
 _NUMPY_ROWS_MIN: Final = 64

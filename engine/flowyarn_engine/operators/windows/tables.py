@@ -13,9 +13,10 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any, Final
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.datastream.operator_specs import WindowTablesSpec
 from flowyarn.metrics.names import LATE_RECORDS
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.operators.functions.function_operator import CHUNK_ROWS_MAX, FunctionOperator
 from flowyarn_engine.operators.registry import implements
 

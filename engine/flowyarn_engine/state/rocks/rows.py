@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.errors import TypeMismatchError
 from flowyarn_engine.keys.groups import DECODABLE_KEYS, decode_key, encode_key, key_group_of_encoded
-from flowyarn_engine.keys.usable import usable
+from flowyarn_engine.keys.validation import usable
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.rocks.store import RocksStore, StoreView, after_prefix
 from flowyarn_engine.state.table import PIECE_ENTRIES, Part, StateTable

@@ -25,10 +25,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.connectors.files.filesystems import is_local, local_path
 from flowyarn.errors import ConfigurationError, OutputError, StateError
+from flowyarn.io.filesystems import is_local, local_path
 from flowyarn_engine.state.backends import local_folder
-from flowyarn_engine.state.rocks.folders import DatabaseFolder
+from flowyarn_engine.state.rocks.directories import DatabaseFolder
 from flowyarn_engine.state.snapshot import PieceFiles
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from itertools import chain, islice
 from typing import Any, Final
 
 from flowyarn_engine.keys.groups import encode_key
-from flowyarn_engine.keys.usable import usable
+from flowyarn_engine.keys.validation import usable
 from flowyarn_engine.state import pickling
 from flowyarn_engine.state.rocks.rows import encode_namespace
 from flowyarn_engine.state.rocks.store import RocksStore, StoreView

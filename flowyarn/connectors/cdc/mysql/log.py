@@ -11,8 +11,8 @@ from flowyarn.connectors.cdc.database import BLOCK_CHANGES, Change, Key, Log, Lo
 from flowyarn.connectors.cdc.mysql.catalog import Catalog
 from flowyarn.connectors.cdc.mysql.connection import BinlogStream, ServerSaid
 from flowyarn.connectors.cdc.mysql.gtids import MariaDbGtids
+from flowyarn.connectors.cdc.mysql.open_binlog import HEARTBEAT_S, open_stream
 from flowyarn.connectors.cdc.mysql.order import Order
-from flowyarn.connectors.cdc.mysql.reading import HEARTBEAT_S, open_stream
 from flowyarn.connectors.cdc.mysql.server import Server, value
 from flowyarn.connectors.cdc.mysql.transactions import Position, TransactionReader
 from flowyarn.errors import InputError, InputLostError

@@ -8,8 +8,8 @@ from typing import Any, Final
 from flowyarn.connectors.cdc.database import Start, Startup, StartupMode, Table
 from flowyarn.connectors.cdc.mysql import binlog, binlog_tables
 from flowyarn.connectors.cdc.mysql.catalog import Catalog, Column
+from flowyarn.connectors.cdc.mysql.open_binlog import open_stream
 from flowyarn.connectors.cdc.mysql.order import KEY_TYPES
-from flowyarn.connectors.cdc.mysql.reading import open_stream
 from flowyarn.connectors.cdc.mysql.server import Server, query
 from flowyarn.connectors.cdc.mysql.snapshots import log_end
 from flowyarn.connectors.cdc.mysql.transactions import Position, TransactionReader

@@ -12,9 +12,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Literal
 
-from flowyarn.connectors.backoff import OutageLog, growing_pauses, sleep
 from flowyarn.connectors.cdc.mysql.connection import ServerSaid
 from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
+from flowyarn.io.retry import OutageLog, growing_pauses, sleep
 
 if TYPE_CHECKING:
     from pymysql.connections import Connection

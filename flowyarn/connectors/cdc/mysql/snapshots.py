@@ -18,8 +18,8 @@ from typing import Final, NamedTuple
 from flowyarn.connectors.cdc.database import Change, Key, Mark, Table, Values
 from flowyarn.connectors.cdc.mysql.catalog import Catalog, Place, file_number, quoted
 from flowyarn.connectors.cdc.mysql.gtids import GtidSet
+from flowyarn.connectors.cdc.mysql.open_binlog import open_stream
 from flowyarn.connectors.cdc.mysql.order import Order
-from flowyarn.connectors.cdc.mysql.reading import open_stream
 from flowyarn.connectors.cdc.mysql.server import Server, query
 from flowyarn.connectors.cdc.mysql.tables import select_rows
 from flowyarn.connectors.cdc.mysql.transactions import Position, TransactionReader

@@ -10,7 +10,6 @@ from dataclasses import replace
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
-from flowyarn.connectors.backoff import OutageLog
 from flowyarn.connectors.cdc.database import (
     BLOCK_CHANGES,
     Change,
@@ -28,6 +27,7 @@ from flowyarn.connectors.cdc.postgres.replication import ReplicationStream
 from flowyarn.connectors.cdc.postgres.server import Server, ValueContext
 from flowyarn.connectors.cdc.postgres.slot import Slot
 from flowyarn.errors import FlowyarnError, InputError, InputLostError
+from flowyarn.io.retry import OutageLog
 
 logger = logging.getLogger(__name__)
 

@@ -8,7 +8,6 @@ from collections.abc import Collection, Sequence
 from threading import Event
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from flowyarn.connectors.backoff import OutageLog
 from flowyarn.connectors.cdc.database import Start, Startup, StartupMode, Table
 from flowyarn.connectors.cdc.postgres.log import TAKEN_MAX_S, Position
 from flowyarn.connectors.cdc.postgres.order import named, quoted
@@ -18,6 +17,7 @@ from flowyarn.connectors.cdc.postgres.server import Server
 from flowyarn.connectors.cdc.postgres.slot import Slot
 from flowyarn.connectors.cdc.selection import Selection
 from flowyarn.errors import ConfigurationError, InputError
+from flowyarn.io.retry import OutageLog
 
 if TYPE_CHECKING:
     from psycopg import Connection

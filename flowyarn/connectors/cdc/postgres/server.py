@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
-from flowyarn.connectors.backoff import OutageLog, growing_pauses, sleep
-from flowyarn.connectors.postgres_refusals import refusal_may_pass
+from flowyarn.connectors.postgres_errors import refusal_may_pass
 from flowyarn.errors import ConfigurationError, InputError
+from flowyarn.io.retry import OutageLog, growing_pauses, sleep
 
 if TYPE_CHECKING:
     from psycopg import Connection

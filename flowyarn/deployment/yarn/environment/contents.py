@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
-from flowyarn.client.archive import Member
-from flowyarn.client.bytecode import cache_name, compiled
+from flowyarn.client.packaging.archive import Member
+from flowyarn.client.packaging.bytecode import cache_name, compiled
 from flowyarn.deployment.yarn.environment.elf import inheriting, read_dynamic, with_rpath
 from flowyarn.deployment.yarn.environment.installation import Installation
 from flowyarn.deployment.yarn.environment.shared_libraries import LibrarySearch

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from flowyarn.client.archive import FASTEST, Member, Written, write_archive
+from flowyarn.client.packaging.archive import FASTEST, Member, Written, write_archive
 from flowyarn.deployment.archive_store import SUFFIX, ArchiveStore, Report, now_and_then
 from flowyarn.deployment.yarn.environment.contents import (
     ENVIRONMENT,
@@ -32,7 +32,7 @@ from flowyarn.deployment.yarn.environment.installation import (
     fingerprint,
 )
 from flowyarn.errors import ProgramError
-from flowyarn.system.cache_folder import cache_folder
+from flowyarn.system.cache_directory import cache_folder
 
 if TYPE_CHECKING:
     from fsspec import AbstractFileSystem

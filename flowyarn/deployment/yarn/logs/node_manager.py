@@ -16,8 +16,8 @@ from typing import Any, Final
 from urllib.parse import quote, urlencode, urlsplit
 
 from flowyarn.errors import AuthenticationError, ClusterError, ClusterUnreachableError
-from flowyarn.hadoop.gssapi import GssError, authorization
-from flowyarn.hadoop.kerberos import refused, wants_ticket
+from flowyarn.hadoop.security.gssapi import GssError, authorization
+from flowyarn.hadoop.security.kerberos import refused, wants_ticket
 
 #: How long to wait for an answer, or for its next part (s).
 TIMEOUT_S: Final = 10.0

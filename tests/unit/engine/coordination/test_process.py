@@ -13,8 +13,8 @@ from deadline import DEADLINE_S
 from flowyarn.errors import ClusterError
 from flowyarn_engine.coordination.process import CoordinatorProcesses, JobCoordinatorHost
 from flowyarn_engine.rpc import control_pb2 as pb
-from flowyarn_engine.taskmanager.output import to_stderr, to_stdout
-from flowyarn_engine.taskmanager.slot_launcher import OutputSinks, ProcessLauncher
+from flowyarn_engine.taskmanager.diagnostics.output import to_stderr, to_stdout
+from flowyarn_engine.taskmanager.process.slot_launcher import OutputSinks, ProcessLauncher
 
 
 class Launcher:

@@ -7,8 +7,8 @@ import threading
 import pytest
 from deadline import DEADLINE_S
 
-from flowyarn.connectors.base import Committer, Sink
 from flowyarn.datastream.operator_specs import OperatorBlob, SinkSpec
+from flowyarn.io.base import Committer, Sink
 from flowyarn_engine.coordination import sink as sink_module
 from flowyarn_engine.coordination.runner import create
 from flowyarn_engine.operators.sinks.operator import OF_STATE, encode, events_of

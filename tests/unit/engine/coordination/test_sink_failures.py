@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from flowyarn.common.serialization import Encoder
-from flowyarn.connectors.base import Sink
 from flowyarn.connectors.files.sink import FileSink
 from flowyarn.connectors.files.sink_config import BucketAssigner, RollingPolicy
-from flowyarn.connectors.files.text_sinks import TextFileSink
+from flowyarn.io.base import Sink
+from flowyarn.io.text_sinks import TextFileSink
 from flowyarn.testing.sinks import SinkRun
 
 RECORDS = 100

@@ -9,7 +9,7 @@ from deadline import DEADLINE_S
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.errors import ClusterError
-from flowyarn.hadoop.application_folder import JobResult
+from flowyarn.hadoop.application_directory import JobResult
 from flowyarn.system.clock import SystemClock
 from flowyarn_engine.checkpoint.files import LocalFiles
 from flowyarn_engine.entrypoint import modes
@@ -18,8 +18,8 @@ from flowyarn_engine.entrypoint.modes import Outcome, PerJob, Session, mode_of
 from flowyarn_engine.entrypoint.specification import Specification
 from flowyarn_engine.graph.job_file import COLLECT_KIND
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.jobmanager.job_store import JobStore
-from flowyarn_engine.jobmanager.views import JobView
+from flowyarn_engine.jobmanager.monitoring.views import JobView
+from flowyarn_engine.jobmanager.storage.job_store import JobStore
 from tests.unit.engine.jobmanager.graphs import graph
 
 JOB = "0123456789abcdef" * 2
@@ -146,7 +146,7 @@ def test_a_program_that_fails_fails_the_application() -> None:
 COUNT = """
 import sys
 from flowyarn.datastream.context import ContextEnvironment
-from flowyarn.deployment.program_run import ProgramRun
+from flowyarn.deployment.program.runner import ProgramRun
 sys.exit(len(ProgramRun.from_environment(ContextEnvironment()).arguments) != 40_000)
 """
 

@@ -17,7 +17,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterError, ConfigurationError
 from flowyarn_engine.entrypoint import process
-from flowyarn_engine.taskmanager import log_handlers
+from flowyarn_engine.taskmanager.diagnostics import log_handlers
 
 
 @pytest.fixture(autouse=True)

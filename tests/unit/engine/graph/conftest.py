@@ -4,7 +4,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from flowyarn.connectors.collection import CollectionSource
 from flowyarn.datastream.executor import Pipeline
 from flowyarn.datastream.operator_specs import (
     LegacySinkSpec,
@@ -20,6 +19,7 @@ from flowyarn.datastream.transformations import (
     SideOutputTransformation,
     UnionTransformation,
 )
+from flowyarn.io.collection import CollectionSource
 from flowyarn_engine.graph import build_stream_graph
 
 

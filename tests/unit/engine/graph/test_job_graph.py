@@ -8,7 +8,6 @@ import threading
 import pytest
 
 from flowyarn.common.typeinfo import Types
-from flowyarn.connectors.files.text_sinks import CsvFileSink, TextFileSink
 from flowyarn.datastream.operator_specs import (
     CollectSpec,
     Conversion,
@@ -17,6 +16,7 @@ from flowyarn.datastream.operator_specs import (
     SinkSpec,
 )
 from flowyarn.errors import ProgramError, SerializationError
+from flowyarn.io.text_sinks import CsvFileSink, TextFileSink
 from flowyarn_engine.graph import build_job_graph
 from flowyarn_engine.graph import job_graph_pb2 as pb
 

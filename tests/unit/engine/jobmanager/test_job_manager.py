@@ -17,7 +17,7 @@ from flowyarn_engine.coordination.host import CoordinatorHost, OnEnd, OnMessage
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager import profiles
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.jobmanager.states import ExecutionState
+from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.link import BlobSource, connect_in_process
 from tests.unit.engine.jobmanager.graphs import graph, vertex_id

@@ -6,7 +6,7 @@ import pytest
 from fake_cluster import FakeCluster, line_of
 from steps import steps
 
-from flowyarn_engine.jobmanager.states import ExecutionState
+from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
 
 SLOTS, TIMES = 20, 5
 

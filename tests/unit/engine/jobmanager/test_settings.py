@@ -7,7 +7,7 @@ import pytest
 from flowyarn.common.configuration import Configuration
 from flowyarn.errors import ConfigurationError
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
-from flowyarn_engine.jobmanager.failover import GiveUp, Restart, TaskFailed
+from flowyarn_engine.jobmanager.jobmaster.restart_strategy import GiveUp, Restart, TaskFailed
 from flowyarn_engine.jobmanager.settings import restart_strategy, settings
 
 

@@ -6,9 +6,10 @@ from typing import Any
 import pyarrow as pa
 import pytest
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import Types
 from flowyarn.common.types import Row
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.network.batch_buffer import (
     BYTES_FULL,
     ROWS_FULL,
@@ -16,7 +17,7 @@ from flowyarn_engine.network.batch_buffer import (
     approximate_bytes,
     merge,
 )
-from flowyarn_engine.network.pace import ROWS_MAX
+from flowyarn_engine.network.buffer_debloater import ROWS_MAX
 
 TYPE = Types.ROW_NAMED(["a"], [Types.LONG()])
 

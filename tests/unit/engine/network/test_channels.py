@@ -9,9 +9,9 @@ import pytest
 
 from flowyarn.common import Types
 from flowyarn.records.batch import RecordBatch
+from flowyarn_engine.network.buffer_debloater import Pace
 from flowyarn_engine.network.channels import LOCAL_ROWS_MAX, LocalChannel, Outgoing, ignore
 from flowyarn_engine.network.elements import Watermark
-from flowyarn_engine.network.pace import Pace
 
 QUICK = Pace(1)
 QUICK.took(1_000_000, 0.001)

@@ -8,9 +8,10 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import Types
 from flowyarn.errors import ClusterError, SerializationError
-from flowyarn.records.batch import NO_TIMESTAMP, KeyNumbers, RecordBatch
+from flowyarn.records.batch import KeyNumbers, RecordBatch
 from flowyarn_engine.network import codec
 from flowyarn_engine.network.codec import Decoder, Encoder, Frame
 from flowyarn_engine.network.elements import (

@@ -19,12 +19,12 @@ from flowyarn.common import Types
 from flowyarn.errors import FlowyarnError
 from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.network import codec
+from flowyarn_engine.network.buffer_debloater import Pace
 from flowyarn_engine.network.channels import Outgoing
 from flowyarn_engine.network.connection import STAGING_BYTES, Connection, RemoteChannel, RemoteSink
 from flowyarn_engine.network.elements import Barrier, Watermark
 from flowyarn_engine.network.handshake import Identity
 from flowyarn_engine.network.io_loop import IoLoop
-from flowyarn_engine.network.pace import Pace
 from flowyarn_engine.network.shared_memory import BLOCKS, LentBlocks
 
 CREDIT = 64 * 1024

@@ -8,9 +8,9 @@ from flowyarn.errors import FlowyarnError
 from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import ManualClock
 from flowyarn_engine.network.batch_buffer import ROWS_FULL
+from flowyarn_engine.network.buffer_debloater import ROWS_MAX
 from flowyarn_engine.network.channels import Outgoing, ignore
 from flowyarn_engine.network.elements import Barrier, Element, EndOfInput, Watermark
-from flowyarn_engine.network.pace import ROWS_MAX
 from flowyarn_engine.network.partitioner import create_partitioner
 from flowyarn_engine.network.result_partition import (
     FIRST_ROWS,

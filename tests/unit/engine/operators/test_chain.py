@@ -28,7 +28,7 @@ from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.system import cloudpickle_io
 from flowyarn.system.clock import ManualClock
 from flowyarn.testing import CollectingOutput
-from flowyarn_engine.functions.facts import facts_of
+from flowyarn_engine.functions.properties import facts_of
 from flowyarn_engine.graph.job_graph_pb2 import JobVertex, OperatorDescriptor
 from flowyarn_engine.operators.chain import Chain
 from flowyarn_engine.operators.operator import TaskInfo

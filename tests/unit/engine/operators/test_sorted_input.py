@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from flowyarn.common.time import Time
+from flowyarn.common.time import NO_TIMESTAMP, Time
 from flowyarn.common.typeinfo import Types
 from flowyarn.datastream.functions import (
     CheckpointedFunction,
@@ -46,7 +46,7 @@ from flowyarn.datastream.window_assigner import (
 )
 from flowyarn.errors import OutputError, StateError
 from flowyarn.records.arrow import columns_from_rows
-from flowyarn.records.batch import MAX_WATERMARK, NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.testing.harness import OperatorHarness
 from flowyarn_engine.keys.groups import encode_key
 

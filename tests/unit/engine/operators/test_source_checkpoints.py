@@ -7,9 +7,9 @@ import random
 import pytest
 
 from flowyarn.common.time import Duration
-from flowyarn.connectors.collection import CollectionSource
-from flowyarn.connectors.files.source import FileSource, StreamFormat
-from flowyarn.connectors.number_seq import NumberSequenceSource
+from flowyarn.io.collection import CollectionSource
+from flowyarn.io.file_source import FileSource, StreamFormat
+from flowyarn.io.number_seq import NumberSequenceSource
 from flowyarn.testing import check_source
 from flowyarn.testing.sources import SourceRun
 

@@ -11,8 +11,8 @@ from fake_cluster import line_of
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.system.clock import SystemClock
-from flowyarn_engine.jobmanager import views
 from flowyarn_engine.jobmanager.job_manager import JobManager
+from flowyarn_engine.jobmanager.monitoring import views
 from flowyarn_engine.rest.server import create_app
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from flowyarn_engine.checkpoint import messages as msg
-from flowyarn_engine.jobmanager.views import ClusterView
+from flowyarn_engine.jobmanager.monitoring.views import ClusterView
 from flowyarn_engine.rest import metrics
 from tests.unit.engine.checkpoint.watched import WatchedJob
 

@@ -15,7 +15,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.metrics.names import LATE_RECORDS
 from flowyarn.system.clock import SystemClock
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.jobmanager.views import ClusterView, job_view, task_manager_views
+from flowyarn_engine.jobmanager.monitoring.views import ClusterView, job_view, task_manager_views
 from flowyarn_engine.metrics.registry import OperatorMetricGroup, plain
 from flowyarn_engine.rest.metrics import job_manager_metrics, task_manager_metrics
 from flowyarn_engine.rest.prometheus import MetricsPage, add_job, label_text

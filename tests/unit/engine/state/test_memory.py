@@ -28,7 +28,7 @@ from flowyarn.system.clock import ManualClock
 from flowyarn_engine.keys.groups import key_group, key_group_range, subtask_for_key_group
 from flowyarn_engine.state import table as table_module
 from flowyarn_engine.state.backends import Cursor, KeyedStateBackend
-from flowyarn_engine.state.choice import create_keyed_backend
+from flowyarn_engine.state.factory import create_keyed_backend
 from flowyarn_engine.state.snapshot import Piece
 
 LONG = Types.LONG()

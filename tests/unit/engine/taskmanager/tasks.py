@@ -12,20 +12,20 @@ from flowyarn.records.batch import RecordBatch
 from flowyarn.system import cloudpickle_io
 from flowyarn.system.clock import ManualClock
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
-from flowyarn_engine.functions.facts import facts_of
+from flowyarn_engine.functions.properties import facts_of
 from flowyarn_engine.graph.job_graph_pb2 import JobVertex
 from flowyarn_engine.metrics.registry import OperatorMetricGroup
+from flowyarn_engine.network.buffer_debloater import ROWS_MAX
 from flowyarn_engine.network.elements import ControlElement, Element
 from flowyarn_engine.network.io_loop import IoLoop
-from flowyarn_engine.network.pace import ROWS_MAX
 from flowyarn_engine.operators.chain import Chain
 from flowyarn_engine.operators.operator import TaskInfo
-from flowyarn_engine.taskmanager.batch_size import BatchSize
-from flowyarn_engine.taskmanager.cancellation import CancellationGuard
-from flowyarn_engine.taskmanager.caution import Caution
-from flowyarn_engine.taskmanager.context import SlotServices, TaskMailbox, TaskOperatorContext
-from flowyarn_engine.taskmanager.mailbox import SlotMailbox
-from flowyarn_engine.taskmanager.task import Task
+from flowyarn_engine.taskmanager.task.batch_size import BatchSize
+from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
+from flowyarn_engine.taskmanager.task.context import SlotServices, TaskMailbox, TaskOperatorContext
+from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox
+from flowyarn_engine.taskmanager.task.single_record_budget import Caution
+from flowyarn_engine.taskmanager.task.task import Task
 
 FOR_EVER = 1e12
 

@@ -12,8 +12,8 @@ import pytest
 from flowyarn.errors import ClusterError, ClusterUnreachableError
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.link import TaskManagerLink, connect_in_process
+from flowyarn_engine.taskmanager.process.slot_launcher import OnEnd, OnMessage, SlotHandle
 from flowyarn_engine.taskmanager.settings import TaskManagerSettings
-from flowyarn_engine.taskmanager.slot_launcher import OnEnd, OnMessage, SlotHandle
 from flowyarn_engine.taskmanager.task_executor import TaskExecutor
 
 SETTINGS = TaskManagerSettings(cancellation_grace_s=0.05, registration_backoff_s=0.001)

@@ -6,12 +6,11 @@ import pytest
 
 from flowyarn.cli import rehearse
 from flowyarn.cli.apply import _rehearse
-from flowyarn.cli.options import ClusterOptions
-from flowyarn.cli.yarn_options import YarnOptions
 from flowyarn.common.job_status import JobStatus
-from flowyarn.deployment.applied_jobs.changes import Action, Change, Found
-from flowyarn.deployment.applied_jobs.manifest import JobSpec
-from flowyarn.deployment.applied_jobs.versions import Version
+from flowyarn.tools.apply.manifest import JobSpec
+from flowyarn.tools.apply.plan import Action, Change, Found
+from flowyarn.tools.apply.versions import Version
+from flowyarn.tools.options import ClusterOptions, YarnOptions
 
 
 def test_changed_jobs_are_rehearsed(monkeypatch: pytest.MonkeyPatch) -> None:

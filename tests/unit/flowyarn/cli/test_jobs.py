@@ -7,7 +7,7 @@ from datetime import datetime
 import pytest
 
 from flowyarn.cli.main import flow
-from flowyarn.system.run_folder import installation_folder
+from flowyarn.system.run_directory import installation_folder
 
 A, B, C, D = ("a" * 32, "b" * 32, "c" * 32, "d" * 32)
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from flowyarn.cli.sql_shell import Shell
 from flowyarn.client.rest_client import RestClient
 from flowyarn.errors import JobFailedError, SqlError
+from flowyarn.tools.sql.shell import Shell
 
 
 def nobody() -> RestClient:

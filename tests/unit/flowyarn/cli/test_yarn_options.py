@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from flowyarn.cli import launch
 from flowyarn.cli.main import flow
 from flowyarn.cli.yarn_session import yarn_session
 from flowyarn.deployment.yarn.cluster_specification import memory_option
@@ -16,6 +15,7 @@ from flowyarn.deployment.yarn.properties_file import (
 )
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 from flowyarn.errors import UsageError
+from flowyarn.tools import launch
 
 
 @pytest.fixture

@@ -18,7 +18,6 @@ from deadline import DEADLINE_S
 from processes import await_condition
 
 from flowyarn.common import Row, Types
-from flowyarn.connectors.base import DeliveryGuarantee, WriteContext
 from flowyarn.connectors.elasticsearch.requests import (
     DeleteRequest,
     ElasticsearchEmitter,
@@ -36,6 +35,7 @@ from flowyarn.connectors.elasticsearch.sink import (
 from flowyarn.connectors.elasticsearch.writer import FailedRequest
 from flowyarn.connectors.opensearch.sink import OpensearchSinkBuilder
 from flowyarn.errors import ConfigurationError, OutputError
+from flowyarn.io.base import DeliveryGuarantee, WriteContext
 from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.rpc import certificates
 

@@ -7,11 +7,11 @@ from collections import deque
 import pytest
 
 from flowyarn.common import Duration, Types
-from flowyarn.connectors.base import Boundedness, InputStatus
-from flowyarn.connectors.files.source import FileSource, StreamFormat
 from flowyarn.connectors.hybrid_source import HybridSource
-from flowyarn.connectors.number_seq import NumberSequenceSource
 from flowyarn.errors import ConfigurationError
+from flowyarn.io.base import Boundedness, InputStatus
+from flowyarn.io.file_source import FileSource, StreamFormat
+from flowyarn.io.number_seq import NumberSequenceSource
 from flowyarn.system.clock import ManualClock
 
 

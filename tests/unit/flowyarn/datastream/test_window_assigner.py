@@ -4,11 +4,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flowyarn.common.time import Time
+from flowyarn.common.time import NO_TIMESTAMP, Time
 from flowyarn.datastream import window as w
 from flowyarn.datastream.window import CountWindow, GlobalWindow, TimeWindow
 from flowyarn.errors import ProgramError
-from flowyarn.records.batch import NO_TIMESTAMP
 
 
 class Value:

@@ -14,7 +14,7 @@ import pytest
 from expression_forms import bits, functions_of, rows_of
 
 from flowyarn.expressions.columns import evaluate
-from flowyarn.expressions.of_function import NoExpression, expression_of
+from flowyarn.expressions.from_function import NoExpression, expression_of
 from flowyarn.expressions.values import Inexact, Unfit, read_column
 
 INTEGERS = [0, 1, -1, 2, 3, 7, -5, 10, 2**31, 2**53, 2**53 + 1, -(2**53) - 1, 2**62]

@@ -8,10 +8,10 @@ import pytest
 from flowyarn.common import Configuration
 from flowyarn.common.typeinfo import Types
 from flowyarn.common.types import Row
-from flowyarn.connectors.files import splits as file_splits
-from flowyarn.connectors.files.source import FileSource
 from flowyarn.errors import ConfigurationError, InputError
 from flowyarn.formats.orc import OrcBulkWriters, OrcColumnarRowInputFormat
+from flowyarn.io import file_splits
+from flowyarn.io.file_source import FileSource
 from flowyarn.records.batch import RecordBatch
 from flowyarn.table import DataTypes
 

@@ -10,9 +10,6 @@ import pytest
 from flowyarn.common.time import Instant
 from flowyarn.common.typeinfo import Types
 from flowyarn.common.types import Row
-from flowyarn.connectors.files import splits as file_splits
-from flowyarn.connectors.files.formats import FileSplit
-from flowyarn.connectors.files.source import FileSource
 from flowyarn.errors import ConfigurationError, InputError, TypeMismatchError
 from flowyarn.formats import column_files
 from flowyarn.formats.parquet import (
@@ -20,6 +17,9 @@ from flowyarn.formats.parquet import (
     ParquetColumnarRowInputFormat,
     ParquetReader,
 )
+from flowyarn.io import file_splits
+from flowyarn.io.file_format import FileSplit
+from flowyarn.io.file_source import FileSource
 from flowyarn.records.batch import RecordBatch
 from flowyarn.table import DataTypes
 

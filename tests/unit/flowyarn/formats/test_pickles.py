@@ -11,15 +11,15 @@ import pytest
 
 from flowyarn.common.typeinfo import Types
 from flowyarn.common.types import Row
-from flowyarn.connectors.files.source import FileSource
 from flowyarn.errors import ConfigurationError, InputError
-from flowyarn.formats.csv import CsvReaderFormat, CsvSchema
-from flowyarn.formats.json import (
+from flowyarn.formats.csv.format import CsvReaderFormat, CsvSchema
+from flowyarn.formats.json.format import (
     JsonRowDeserializationSchema,
     JsonRowSerializationSchema,
 )
 from flowyarn.formats.orc import OrcColumnarRowInputFormat
 from flowyarn.formats.parquet import ParquetBulkWriters, ParquetColumnarRowInputFormat
+from flowyarn.io.file_source import FileSource
 from flowyarn.table import DataTypes
 
 INTERVAL = DataTypes.INTERVAL(DataTypes.DAY(), DataTypes.SECOND())

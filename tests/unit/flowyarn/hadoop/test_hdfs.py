@@ -15,7 +15,7 @@ from flowyarn.hadoop.hdfs import (
     translated,
     write_atomically,
 )
-from flowyarn.hadoop.tokens import FILE_VARIABLE, RENEWED_VARIABLE
+from flowyarn.hadoop.security.tokens import FILE_VARIABLE, RENEWED_VARIABLE
 
 
 @pytest.mark.parametrize(

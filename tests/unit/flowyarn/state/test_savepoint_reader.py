@@ -31,7 +31,7 @@ from flowyarn_engine.checkpoint.metadata_pb2 import (
     SubtaskMetadata,
 )
 from flowyarn_engine.state.backends import Cursor, KeyedStateBackend
-from flowyarn_engine.state.choice import create_keyed_backend
+from flowyarn_engine.state.factory import create_keyed_backend
 from flowyarn_engine.state.operator_state import OperatorStateBackend
 from flowyarn_engine.state.snapshot import Piece, Section, StateInfo, encode_snapshot
 

@@ -24,13 +24,13 @@ from flowyarn.datastream.time_domain import TimeDomain
 from flowyarn.errors import FlowyarnError, StateError, TypeMismatchError
 from flowyarn.state import SavepointReader, SavepointWriter
 from flowyarn.system.clock import ManualClock
-from flowyarn_engine.checkpoint.placement import place
-from flowyarn_engine.checkpoint.savepoint_folder import find_savepoint
+from flowyarn_engine.checkpoint.savepoint_directory import find_savepoint
+from flowyarn_engine.checkpoint.state_assignment import place
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
 from flowyarn_engine.keys.groups import key_group_range
 from flowyarn_engine.state.memory import HashMapStateBackend
 from flowyarn_engine.state.operator_state import OperatorStateBackend
-from flowyarn_engine.taskmanager.state_reader import read_state
+from flowyarn_engine.taskmanager.snapshot.state_reader import read_state
 
 LONG, TEXT = Types.LONG(), Types.STRING()
 COUNT = ValueStateDescriptor("count", LONG)

@@ -15,11 +15,11 @@ from flowyarn_engine.state import pickling
         "flowyarn.connectors.kafka.partitions KafkaPartitionSplit",
         "flowyarn.connectors.kafka.transactions Transaction",
         "flowyarn.connectors.kafka.transactions TransactionState",
-        "flowyarn.connectors.number_seq NumberSequenceSplit",
-        "flowyarn.connectors.files.part_file Part",
-        "flowyarn.connectors.files.part_file Pending",
-        "flowyarn.connectors.source_reader PositionedSplit",
-        "flowyarn.connectors.files.text_sinks GrownFile",
+        "flowyarn.io.number_seq NumberSequenceSplit",
+        "flowyarn.io.part_file Part",
+        "flowyarn.io.part_file Pending",
+        "flowyarn.io.source_reader PositionedSplit",
+        "flowyarn.io.text_sinks GrownFile",
     ],
 )
 def test_classes_are_found_by_their_old_modules(old: str) -> None:

@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from flowyarn.errors import ConfigurationError, SqlError
-from flowyarn.formats import table as formats
 from flowyarn.table import EnvironmentSettings, TableEnvironment, connectors
+from flowyarn.table.formats import base as formats
 
 #: Rows go to a file; a format says how.
 MODULE = """
 from flowyarn.common.serialization import SerializationSchema
-from flowyarn.connectors.base import Sink, SinkWriter
-from flowyarn.formats.table import MessageFormat, message_format, options_of
+from flowyarn.io.base import Sink, SinkWriter
+from flowyarn.table.formats.base import MessageFormat, message_format, options_of
 from flowyarn.table.connectors.base import Connector
 
 

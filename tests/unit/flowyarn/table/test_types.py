@@ -2,7 +2,7 @@ import pytest
 
 from flowyarn.common.typeinfo import Types
 from flowyarn.table import DataTypes, RowType
-from flowyarn.table.plan.type_rules import common_type, comparable_type
+from flowyarn.table.functions.type_rules import common_type, comparable_type
 
 CASES = [
     (DataTypes.TINYINT(), "TINYINT", Types.BYTE()),

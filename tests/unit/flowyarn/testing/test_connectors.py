@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from flowyarn.connectors.base import Sink, SinkWriter
-from flowyarn.connectors.number_seq import NumberSequenceSource, _NumberReader
+from flowyarn.io.base import Sink, SinkWriter
+from flowyarn.io.number_seq import NumberSequenceSource, _NumberReader
 from flowyarn.table import connectors
 from flowyarn.testing import check_sink, check_source
 

@@ -21,7 +21,7 @@ from flowyarn_engine.operators.aggregates.arrays import (
     group,
     stable_order,
 )
-from flowyarn_engine.operators.aggregates.kinds import aggregate_of
+from flowyarn_engine.operators.aggregates.builtin import aggregate_of
 from flowyarn_engine.state.table import MemoryTable
 
 

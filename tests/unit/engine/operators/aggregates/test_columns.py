@@ -11,7 +11,7 @@ from flowyarn.records.batch import RecordBatch
 from flowyarn.testing import OperatorHarness
 from flowyarn_engine.operators.aggregates import running
 from flowyarn_engine.operators.aggregates.arrays import field_columns
-from flowyarn_engine.operators.aggregates.kinds import Aggregate, aggregate_of
+from flowyarn_engine.operators.aggregates.builtin import Aggregate, aggregate_of
 
 KIND = Types.TUPLE([Types.STRING(), Types.INT(), Types.LONG(), Types.DOUBLE()])
 

@@ -2,9 +2,9 @@ import pickle
 
 import pytest
 
-from flowyarn.connectors.base import Committer, Sink, SinkWriter
 from flowyarn.datastream.operator_specs import SinkSpec
 from flowyarn.errors import FlowyarnError
+from flowyarn.io.base import Committer, Sink, SinkWriter
 from flowyarn.testing.harness import OperatorHarness
 from flowyarn_engine.operators.sinks import operator as sink_operator
 from flowyarn_engine.operators.sinks.operator import COMMITTABLES_STATE, LAST, MORE, OF_STATE

@@ -7,30 +7,30 @@ from random import Random
 
 import pytest
 
-from flowyarn.common.time import Duration
+from flowyarn.common.time import NO_TIMESTAMP, Duration
 from flowyarn.common.watermark_strategy import WatermarkGenerator, WatermarkStrategy
-from flowyarn.connectors.base import (
+from flowyarn.connectors.hybrid_source import HybridSource
+from flowyarn.connectors.lake.reader import LakeSplit
+from flowyarn.connectors.lake.source import Growth, LakeEnumerator
+from flowyarn.datastream.operator_specs import OperatorBlob, SourceSpec
+from flowyarn.errors import ConfigurationError
+from flowyarn.io.base import (
     InputStatus,
     Source,
     SourceReader,
     SplitBatch,
     SplitEnumerator,
 )
-from flowyarn.connectors.collection import CollectionSource
-from flowyarn.connectors.hybrid_source import HybridSource
-from flowyarn.connectors.lake.reader import LakeSplit
-from flowyarn.connectors.lake.source import Growth, LakeEnumerator
-from flowyarn.connectors.number_seq import NumberSequenceSource
-from flowyarn.connectors.source_reader import (
+from flowyarn.io.collection import CollectionSource
+from flowyarn.io.number_seq import NumberSequenceSource
+from flowyarn.io.source_reader import (
     Block,
     PositionedSplit,
     SourceReaderBase,
     SplitReader,
 )
-from flowyarn.connectors.split_assigner import FixedSplitEnumerator
-from flowyarn.datastream.operator_specs import OperatorBlob, SourceSpec
-from flowyarn.errors import ConfigurationError
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.io.split_assigner import FixedSplitEnumerator
+from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import ManualClock
 from flowyarn.testing.harness import OperatorHarness
 from flowyarn_engine.coordination.runner import create

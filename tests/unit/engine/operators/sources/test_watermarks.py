@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flowyarn.common.time import Duration
+from flowyarn.common.time import NO_TIMESTAMP, Duration
 from flowyarn.common.watermark_strategy import BatchTimes, WatermarkStrategy
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import ManualClock
 from flowyarn_engine.operators.sources.watermarks import SplitWatermarks
 

@@ -18,9 +18,9 @@ from flowyarn.datastream.state import (
 from flowyarn.datastream.windows import CountWindow, GlobalWindow, TimeWindow
 from flowyarn.errors import ConfigurationError, OutputError, TypeMismatchError
 from flowyarn.system.clock import ManualClock
-from flowyarn_engine.keys.usable import usable
+from flowyarn_engine.keys.validation import usable
 from flowyarn_engine.state.backends import Cursor, KeyedStateBackend
-from flowyarn_engine.state.choice import create_keyed_backend
+from flowyarn_engine.state.factory import create_keyed_backend
 from flowyarn_engine.state.memory import HashMapStateBackend
 from flowyarn_engine.state.rocks.backend import RocksDBStateBackend
 from flowyarn_engine.state.rocks.rows import encode_namespace

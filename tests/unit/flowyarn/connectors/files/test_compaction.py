@@ -11,15 +11,15 @@ import pytest
 
 from flowyarn.common import Encoder
 from flowyarn.common.typeinfo import Types
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.files.compaction import SmallFile, growing
 from flowyarn.connectors.files.compactors import FileCompactor, FileCompactStrategy
-from flowyarn.connectors.files.part_file import Part
 from flowyarn.connectors.files.sink import FileSink
 from flowyarn.connectors.files.sink_config import BucketAssigner, RollingPolicy
 from flowyarn.errors import ClusterUnreachableError, ConfigurationError, OutputError
-from flowyarn.formats.avro import AvroBulkWriters, AvroSchema
+from flowyarn.formats.avro.files import AvroBulkWriters, AvroSchema
 from flowyarn.formats.parquet import ParquetBulkWriters
+from flowyarn.io import filesystems as fs
+from flowyarn.io.part_file import Part
 from flowyarn.records.batch import RecordBatch
 
 CONCAT = FileCompactor.concat_file_compactor()

@@ -11,10 +11,11 @@ from file_format_cases import CASES, ROWS
 
 from flowyarn.common import Encoder
 from flowyarn.connectors.files.sink import FileSink
-from flowyarn.connectors.files.source import FileSource, StreamFormat
 from flowyarn.errors import InputError, OutputError
-from flowyarn.formats import avro_parquet, column_files
-from flowyarn.formats.avro import AvroReaderFormat, AvroSchema
+from flowyarn.formats import column_files
+from flowyarn.formats.avro import parquet
+from flowyarn.formats.avro.files import AvroReaderFormat, AvroSchema
+from flowyarn.io.file_source import FileSource, StreamFormat
 from flowyarn.records.batch import RecordBatch
 
 NOBODY = 65534
@@ -38,7 +39,7 @@ def small_disk():
 
 @pytest.mark.parametrize("name", CASES)
 def test_a_full_disk(name, tmp_path, writer_context, small_disk, monkeypatch):
-    for module in (column_files, avro_parquet):
+    for module in (column_files, parquet):
         monkeypatch.setattr(module, "ROW_GROUP_ROWS", 1000)  # else they wait for so many
     writer = sink_of(name, tmp_path / "out").create_writer(writer_context())
     digits = random.Random(1)

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from flowyarn.connectors.files import filesystems as fs
 from flowyarn.connectors.files.compaction import FileCommitter
 from flowyarn.connectors.files.overwriting import _Committer, _Replaced
-from flowyarn.connectors.files.part_file import Part, Pending
 from flowyarn.errors import ClusterUnreachableError
+from flowyarn.io import filesystems as fs
+from flowyarn.io.part_file import Part, Pending
 
 
 def test_whoever_commits_again_removes_old_files_only(

@@ -8,7 +8,6 @@ import pytest
 from flowyarn.common.serialization import Encoder
 from flowyarn.common.typeinfo import Types
 from flowyarn.common.types import Row
-from flowyarn.connectors.files import filesystems
 from flowyarn.connectors.files.sink import FileSink
 from flowyarn.connectors.files.sink_config import (
     BucketAssigner,
@@ -17,8 +16,9 @@ from flowyarn.connectors.files.sink_config import (
     strftime_format,
 )
 from flowyarn.errors import ClusterUnreachableError, ConfigurationError, OutputError
-from flowyarn.formats.csv import CsvBulkWriters, CsvSchema
+from flowyarn.formats.csv.format import CsvBulkWriters, CsvSchema
 from flowyarn.formats.parquet import ParquetBulkWriters
+from flowyarn.io import filesystems
 from flowyarn.records.batch import RecordBatch
 
 

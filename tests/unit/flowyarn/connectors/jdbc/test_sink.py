@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from flowyarn.common import Instant, Row, Types
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.connectors.jdbc.options import (
     JdbcConnectionOptions,
     JdbcExactlyOnceOptions,
@@ -21,7 +22,7 @@ from flowyarn.connectors.jdbc.sink_writer import JdbcWriter
 from flowyarn.connectors.jdbc.statement import Statement
 from flowyarn.errors import ConfigurationError, OutputError, TypeMismatchError
 from flowyarn.records.arrow import columns_from_rows
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import ManualClock
 
 PAIR = Types.ROW([Types.LONG(), Types.STRING()])

@@ -8,7 +8,6 @@ import pytest
 
 from flowyarn.common import SimpleStringSchema, Types
 from flowyarn.common.serialization import DeserializationSchema
-from flowyarn.connectors.base import InputStatus, SplitBatch
 from flowyarn.connectors.kafka.partitions import KafkaPartitionSplit
 from flowyarn.connectors.kafka.reader import KafkaReader, ReaderSettings
 from flowyarn.connectors.kafka.records import (
@@ -17,7 +16,8 @@ from flowyarn.connectors.kafka.records import (
     ValueOnly,
 )
 from flowyarn.errors import InputError, ServiceError
-from flowyarn.formats.json import JsonRowDeserializationSchema
+from flowyarn.formats.json.format import JsonRowDeserializationSchema
+from flowyarn.io.base import InputStatus, SplitBatch
 from flowyarn_engine.metrics.registry import OperatorMetricGroup
 
 

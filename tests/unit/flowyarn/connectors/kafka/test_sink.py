@@ -11,7 +11,7 @@ from typing import Any, cast
 import pytest
 
 from flowyarn.common import SimpleStringSchema
-from flowyarn.connectors.base import DeliveryGuarantee
+from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.connectors.kafka.legacy_producer import FlinkKafkaProducer, Semantic
 from flowyarn.connectors.kafka.record_serialization import (
     KafkaPartitioner,
@@ -27,7 +27,8 @@ from flowyarn.connectors.kafka.sink_writer import (
 from flowyarn.connectors.kafka.transactions import Transaction, TransactionState
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.errors import ConfigurationError, OutputError
-from flowyarn.records.batch import NO_TIMESTAMP, RecordBatch
+from flowyarn.io.base import DeliveryGuarantee
+from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.metrics.registry import OperatorMetricGroup
 
 SERVERS = {"bootstrap.servers": "localhost:1"}

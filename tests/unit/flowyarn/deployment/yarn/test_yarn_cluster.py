@@ -10,7 +10,7 @@ from deadline import DEADLINE_S
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.common.job_status import JobStatus
-from flowyarn.deployment.wait_line import WaitLine
+from flowyarn.deployment.status_line import WaitLine
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.start_up import StartUp
@@ -24,7 +24,7 @@ from flowyarn.errors import (
     NoResourceError,
     UsageError,
 )
-from flowyarn.hadoop.application_folder import JobManagerAddress, JobResult
+from flowyarn.hadoop.application_directory import JobManagerAddress, JobResult
 
 ID = "application_1_0001"
 JOB = "0" * 32

@@ -1,0 +1,1 @@
+"""Entry points of the JobManager and TaskManager pods on Kubernetes."""

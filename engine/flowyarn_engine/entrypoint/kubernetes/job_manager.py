@@ -1,0 +1,253 @@
+"""A JobManager in a pod: `python -m flowyarn_engine.entrypoint.kubernetes.job_manager`.
+
+It is the JobManager of every cluster; beside that it asks Kubernetes for TaskManagers, and deletes
+its Deployment when the cluster is to end: all that belongs to the cluster goes with that.
+
+If the pod dies, the Deployment makes another one. That goes on with the jobs, if they are kept
+(`high-availability.storageDir`), on new TaskManagers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import signal
+import socket
+import sys
+import time
+import zipfile
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+from datetime import UTC, datetime
+from functools import partial
+from typing import Any, Final
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.config import options
+from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError
+from flowyarn.io.filesystems import open_input, remove
+from flowyarn.kubernetes.api import KubernetesApi
+from flowyarn.kubernetes.layout import (
+    APPLICATION,
+    OWNER_PORT,
+    PROGRAM_FILE,
+    PROGRAM_FOLDER,
+    PROGRAM_URL_FILE,
+    REST_PORT,
+    RPC_PORT,
+    TASK_MANAGER_FILE,
+    owner_of,
+    selector_of,
+)
+from flowyarn.kubernetes.pods import is_ready
+from flowyarn.system.clock import SystemClock
+from flowyarn_engine.entrypoint import job_manager as entry
+from flowyarn_engine.entrypoint.encryption import ANYWHERE
+from flowyarn_engine.entrypoint.kubernetes.lease import standing_for_lease
+from flowyarn_engine.entrypoint.kubernetes.pod import KubernetesPod
+from flowyarn_engine.entrypoint.leader_election import Leadership
+from flowyarn_engine.entrypoint.modes import Outcome, mode_of
+from flowyarn_engine.entrypoint.process import go_on, run_process
+from flowyarn_engine.entrypoint.specification import Specification
+from flowyarn_engine.jobmanager.drivers.kubernetes import KubernetesDriver
+from flowyarn_engine.jobmanager.job_manager import JobManager
+from flowyarn_engine.jobmanager.monitoring.views import JobView
+from flowyarn_engine.jobmanager.settings import worker_settings
+
+Election = Callable[[], AbstractAsyncContextManager[Leadership]]
+
+logger = logging.getLogger("flowyarn_engine.entrypoint.kubernetes.job_manager")
+
+#: The number of first tries to reach the API server, and the pause between them (s).
+CONNECT_ATTEMPTS: Final = 30
+RETRY_S: Final = 2.0
+#: How long Kubernetes may take to notice that this pod is ready (s).
+SEEN_S: Final = 15
+#: Until this pod is told to end, the Deployment is deleted again after this pause (s).
+DELETE_S: Final = 10.0
+#: The longest message of an event that Kubernetes accepts.
+_MESSAGE_CHARS_MAX: Final = 1024
+
+
+async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
+    """Run the JobManager until `stop` is set, or to the end of the cluster."""
+    pod = KubernetesPod.current()
+    cluster = await asyncio.to_thread(_Cluster, configuration, pod)
+    own = {
+        options.JOBMANAGER_ADDRESS.key: pod.ip,
+        options.JOBMANAGER_BIND_HOST.key: ANYWHERE,
+        options.JOBMANAGER_PORT.key: str(RPC_PORT),
+        options.HA_PORT.key: str(RPC_PORT),
+        options.REST_ADDRESS.key: f"{cluster.id}-rest.{cluster.api.namespace}",
+        options.REST_BIND_ADDRESS.key: ANYWHERE,
+        options.REST_PORT.key: str(REST_PORT),
+        options.REST_BIND_PORT.key: str(REST_PORT),
+        options.SECRET_FILE.key: str(pod.own_secret()),
+        options.TMP_DIRS.key: configuration.get(options.TMP_DIRS) or str(pod.folder),
+    }
+    if not configuration.contains(options.HA_CLUSTER_ID):
+        own[options.HA_CLUSTER_ID.key] = f"{cluster.api.namespace}-{cluster.id}"
+    await entry.serve(Configuration({**configuration.to_dict(), **own}), stop, cluster)
+
+
+class _Cluster:
+    """The cluster as Kubernetes knows it; a `Framework` (blocks while it is made).
+
+    Args:
+        configuration: as shipped.
+        pod: of this process.
+
+    Raises:
+        ClusterError: Kubernetes refuses, or the Deployment is gone.
+    """
+
+    def __init__(self, configuration: Configuration, pod: KubernetesPod) -> None:
+        self.api = KubernetesApi.of(configuration.to_dict())
+        self.id = configuration.get(options.KUBERNETES_CLUSTER_ID) or ""
+        deployment = self._deployment()
+        if deployment is None:
+            raise ClusterError(f"the Deployment {self.id} of this cluster is gone")
+        self._owner = owner_of(deployment)
+        self._pod = pod
+        self._selector = selector_of(self.id, "taskmanager")
+        self._outcome: Outcome | None = None
+        #: The file that says from where to fetch a program that is too large for the configuration.
+        self._elsewhere = pod.configuration / PROGRAM_URL_FILE
+        self._configuration = configuration
+        self.election: Election | None = None
+        if configuration.get(options.HA_TYPE) == "kubernetes":
+            self.election = partial(
+                standing_for_lease, self.api, self._owner, pod.name, configuration
+            )
+        specification = Specification.read(pod.configuration)
+        if specification.mode == APPLICATION:
+            self._unpack_program()
+        self._mode = mode_of(specification, pod.folder, deployment["metadata"]["uid"])
+
+    async def lead(self) -> entry.Surroundings:
+        """See Framework."""
+        driver = KubernetesDriver(
+            self.api,
+            json.loads((self._pod.configuration / TASK_MANAGER_FILE).read_text()),
+            environ={"FLOW_JOBMANAGER": f"{self._pod.ip}:{RPC_PORT}"},
+            owner=self._owner,
+            selector=self._selector,
+        )
+        get = self._configuration.get
+        number = await asyncio.to_thread(self._number)
+        workers = worker_settings(
+            self._configuration,
+            minimum=-(-get(options.SLOTS_MIN) // get(options.TASK_SLOTS)),
+            prefix=f"{self.id}-taskmanager-{number}-",
+        )
+        listener = socket.create_server(("127.0.0.1", OWNER_PORT))
+        return entry.Surroundings(driver, workers, listener)
+
+    def _deployment(self) -> dict[str, Any] | None:
+        """The cluster's Deployment; the network of a pod may come up after its processes."""
+        for _ in range(CONNECT_ATTEMPTS - 1):
+            try:
+                return self.api.get("deployment", self.id)
+            except ClusterUnreachableError as error:
+                logger.warning("%s", error)
+                time.sleep(RETRY_S)
+        return self.api.get("deployment", self.id)
+
+    async def run(self, job_manager: JobManager) -> None:
+        """See Framework."""
+        # The program connects to this cluster by its address on this machine, and finds the Unix
+        # socket behind it.
+        self._outcome = await self._mode.run(job_manager, f"http://localhost:{REST_PORT}", _forget)
+        await asyncio.to_thread(self._wait_until_seen)
+
+    def _wait_until_seen(self) -> None:
+        """A program may have ended before Kubernetes, and so the client, saw this pod ready."""
+        for _ in range(SEEN_S):
+            with contextlib.suppress(ClusterError):
+                pod = self.api.get("pod", self._pod.name)
+                if pod is None or is_ready(pod):
+                    break
+            time.sleep(1)
+        # Gives the client, which asks several times a second, time to see the outcome.
+        time.sleep(1)
+
+    async def end(self) -> None:
+        """Delete the cluster, and wait until this pod is told to go: else it would start anew."""
+        go_on()
+        killed = asyncio.Event()
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, killed.set)
+        if self._outcome is not None:
+            logger.info("the application ends: %s", self._outcome)
+            await asyncio.to_thread(self._publish, self._outcome)
+        if self._elsewhere.exists():
+            with contextlib.suppress(FlowyarnError):
+                await asyncio.to_thread(remove, self._elsewhere.read_text())
+        told = asyncio.ensure_future(killed.wait())
+        while not killed.is_set():
+            try:
+                await asyncio.to_thread(self.api.delete, "deployment", self.id)
+            except ClusterError as error:
+                # If this process ended now, Kubernetes would start the pod again.
+                logger.warning("the cluster cannot end itself: %s", error)
+            await asyncio.wait([told], timeout=DELETE_S)
+
+    def _publish(self, outcome: Outcome) -> None:
+        """Have Kubernetes tell how the application ended, when all else of it is gone."""
+        now_s = SystemClock().now_ms() / 1000
+        now = datetime.fromtimestamp(now_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+        event: dict[str, Any] = {
+            "metadata": {"generateName": f"{self.id}."},
+            "involvedObject": {**self._owner, "namespace": self.api.namespace},
+            "type": "Normal" if outcome.status == "SUCCEEDED" else "Warning",
+            "reason": f"Application{outcome.status.capitalize()}",
+            "message": _shortened(outcome.diagnostics),
+            "source": {"component": "flowyarn"},
+            "firstTimestamp": now,
+            "lastTimestamp": now,
+            "count": 1,
+        }
+        try:
+            self.api.create("event", event)
+        except ClusterError as error:
+            # The outcome is in the log, too, so an error here is only reported.
+            logger.warning("the end of the application cannot be told: %s", error)
+
+    def _number(self) -> int:
+        """The number of this JobManager, by the TaskManagers that earlier ones left: those go."""
+        numbers = [0]
+        for one in self.api.list("pod", self._selector):
+            name = one["metadata"]["name"]
+            numbers.append(int(name.rsplit("-", 2)[1]))
+            self.api.delete("pod", name)
+        return max(numbers) + 1
+
+    def _unpack_program(self) -> None:
+        """Put what `flow run` has packed where the program is to run."""
+        path = str(self._pod.configuration / PROGRAM_FILE)
+        if self._elsewhere.exists():
+            path = self._elsewhere.read_text()
+        with open_input(path) as file, zipfile.ZipFile(file) as archive:
+            archive.extractall(self._pod.folder / PROGRAM_FOLDER)
+
+
+def _shortened(text: str) -> str:
+    """The beginning and the end of a text: of a traceback both matter."""
+    if len(text) <= _MESSAGE_CHARS_MAX:
+        return text
+    first = text.partition("\n")[0][:200]
+    return f"{first}\n...\n{text[-(_MESSAGE_CHARS_MAX - 205) :]}"
+
+
+async def _forget(job: JobView) -> None:
+    """What jobs gave is kept nowhere: on Kubernetes an event tells how the application ended."""
+
+
+def main() -> int:
+    """Run the process."""
+    return run_process("jobmanager", serve, end_s=entry.END_S)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,29 @@
+"""A TaskManager in a pod: `python -m flowyarn_engine.entrypoint.kubernetes.task_manager`."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+
+from flowyarn.common.configuration import Configuration
+from flowyarn_engine.entrypoint import task_manager
+from flowyarn_engine.entrypoint.kubernetes.pod import KubernetesPod
+from flowyarn_engine.entrypoint.process import run_process
+
+
+async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
+    """Run a TaskManager until `stop` is set, or its JobManager tells it to end, or is gone."""
+    pod = KubernetesPod.current()
+    own = task_manager.requested_by_job_manager(
+        configuration, host=pod.ip, folder=pod.folder, secret=pod.own_secret()
+    )
+    await task_manager.serve(own, stop, near=False, is_alone=True)
+
+
+def main() -> int:
+    """Run the process."""
+    return run_process("taskmanager", serve)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,1 @@
+"""Entry points of the ApplicationMaster and TaskManager containers on YARN."""

@@ -1,0 +1,494 @@
+"""The JobManager in YARN's ApplicationMaster container, started by `yarn_supervisor`.
+
+In addition to what every JobManager does, it requests TaskManagers (`jobmanager.drivers`),
+publishes its address on HDFS, and ends the application. It runs a session, one job, or the user's
+program (`modes`).
+
+It can end in three ways:
+
+- It ends the application through skein, with a final status, and deletes the application's files.
+- It crashes. The supervisor starts another JobManager, which adopts the TaskManagers and recovers
+  the jobs.
+- YARN ends the attempt. The files stay for the next attempt. If there is none, the user's next
+  submission deletes them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import secrets
+import shutil
+import socket
+import sys
+import tempfile
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.config import options
+from flowyarn.config.memory import SKEIN_BYTES
+from flowyarn.errors import ClusterError, FlowyarnError
+from flowyarn.hadoop.application_directory import (
+    SECRET_FILE,
+    ApplicationFolder,
+    JobManagerAddress,
+)
+from flowyarn.hadoop.archive_leases import renew_lease
+from flowyarn.hadoop.hdfs import filesystem
+from flowyarn.hadoop.job_records import JobRecords
+from flowyarn.system.clock import SystemClock
+from flowyarn.system.run_directory import FAILED_CALLS_VARIABLE
+from flowyarn.version import __version__
+from flowyarn_engine.coordination.process import CoordinatorProcesses
+from flowyarn_engine.entrypoint.encryption import (
+    ANYWHERE,
+    internal_certificates,
+    rest_encryption,
+)
+from flowyarn_engine.entrypoint.high_availability import take_over
+from flowyarn_engine.entrypoint.job_manager import coordinator_sinks
+from flowyarn_engine.entrypoint.listening import rest_sockets
+from flowyarn_engine.entrypoint.memory_watch import watching_memory
+from flowyarn_engine.entrypoint.modes import (
+    Outcome,
+    mode_of,
+    outcome_of_result,
+    result_of,
+    result_of_program,
+)
+from flowyarn_engine.entrypoint.process import log_file, run_process
+from flowyarn_engine.entrypoint.specification import Specification
+from flowyarn_engine.entrypoint.yarn.container import YarnContainer
+from flowyarn_engine.entrypoint.yarn.supervisor import RESTARTS_VARIABLE, write_outcome
+from flowyarn_engine.entrypoint.yarn.tokens import TokenKeeper, tokens_kept
+from flowyarn_engine.jobmanager.drivers import yarn_rest
+from flowyarn_engine.jobmanager.drivers.yarn import YarnApplication, YarnDriver
+from flowyarn_engine.jobmanager.job_manager import JobManager
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import DEAD_LETTERS, DefaultStorage
+from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
+from flowyarn_engine.jobmanager.monitoring.views import JobView
+from flowyarn_engine.jobmanager.settings import worker_settings
+from flowyarn_engine.jobmanager.storage.failed_call_store import archive_of
+from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.storage.job_registry import JobRegistry
+from flowyarn_engine.rest.archive_responses import answers
+from flowyarn_engine.rest.listener import RestServer
+from flowyarn_engine.rest.server import SKEIN_ROUTE, create_app, create_proxied_app
+from flowyarn_engine.rpc.auth import read_secret, rest_token
+from flowyarn_engine.rpc.grpc_link import ControlServer
+from flowyarn_engine.rpc.link import Acceptor
+from flowyarn_engine.taskmanager.process.slot_launcher import ProcessLauncher
+
+logger = logging.getLogger("flowyarn_engine.entrypoint.yarn.job_manager")
+
+#: How long jobs may take to cancel when the application is ended (s); they get no time when it is
+#: killed.
+END_GRACE_S = 2.0
+#: The key of skein's key-value store with the JobManager's address, for clients of skein.
+ADDRESS_KEY = "flow.jobmanager"
+#: The file in which a JobManager leaves its RPC port for its successor in the same container.
+_PORT_FILE = "rpc-port"
+#: How often the leases of shared archives are checked (s).
+_LEASE_CHECK_S = 3600.0
+
+
+async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
+    """Run the JobManager to the end of the application, or of this attempt."""
+    container = YarnContainer.current()
+    _end_with_master(stop)
+    yarn = YarnApplication()
+    try:
+        async with tokens_kept(configuration, container) as tokens:
+            outcome = await _Attempt(configuration, container, yarn, stop, tokens).run()
+    except FlowyarnError as error:
+        if _is_successor(container):
+            raise  # there are jobs to lose, so the supervisor retries
+        logger.exception("the JobManager cannot go on")
+        outcome = Outcome("FAILED", str(error))
+    if outcome is not None:
+        logger.info("the application ends status=%s", outcome.status)
+        write_outcome(container.folder, outcome.status, outcome.diagnostics)
+        await asyncio.to_thread(_remove_files, container)
+        await yarn.end(outcome.status, outcome.diagnostics)
+    yarn.close()
+
+
+def _restarts_in_place() -> int:
+    return int(os.environ.get(RESTARTS_VARIABLE, "0"))
+
+
+def _is_successor(container: YarnContainer) -> bool:
+    """Return whether the application has had a JobManager before this one."""
+    return container.attempt > 1 or _restarts_in_place() > 0
+
+
+def _remove_files(container: YarnContainer) -> None:
+    """Delete the uploaded files, and then the directory by which a client would find them."""
+    try:
+        specification = Specification.read(container.folder)
+        for base in (specification.staging_url, specification.base_url):
+            ApplicationFolder(filesystem(base), base, container.application_id).remove()
+    except FlowyarnError as error:
+        logger.warning("Cannot delete the application's files: %s", error)
+
+
+def _logs(container: YarnContainer) -> dict[str, str]:
+    """Where the logs of the application's jobs stay when it has ended."""
+    application_id = container.application_id
+    logs = {"command": f"flow logs -yid {application_id}"}
+    if addresses := yarn_rest.resource_managers():
+        logs["url"] = f"{addresses[0]}/cluster/app/{application_id}"
+    return logs
+
+
+def _end_with_master(stop: asyncio.Event) -> None:
+    """Set the event when skein's AM is gone, which holds the other end of standard input.
+
+    YARN notices later, and then removes this container's files while it ends the processes: jobs
+    would fail for want of them, and their failure would be final.
+    """
+    loop, stdin = asyncio.get_running_loop(), sys.stdin.fileno()
+
+    # Skein never writes to this pipe, so it is readable only when skein has ended.
+    def ended() -> None:
+        loop.remove_reader(stdin)
+        stop.set()
+
+    loop.add_reader(stdin, ended)
+
+
+class _Attempt:
+    """One attempt of the application.
+
+    Args:
+        configuration: the cluster's options, as shipped.
+        container: where this runs.
+        yarn: acts on the application.
+        tokens: keeps those for HDFS good; None: they end when they end.
+        killed: set when YARN wants this process to end.
+    """
+
+    def __init__(
+        self,
+        configuration: Configuration,
+        container: YarnContainer,
+        yarn: YarnApplication,
+        killed: asyncio.Event,
+        tokens: TokenKeeper | None,
+    ) -> None:
+        self._container = container
+        self._tokens = tokens
+        self._configuration = in_container(configuration, container)
+        self._yarn = yarn
+        self._killed = killed
+        self._told_to_stop = asyncio.Event()
+        self._specification = Specification.read(container.folder)
+        self._secret = read_secret((container.folder / SECRET_FILE).resolve())
+        self._token = configuration.get(options.REST_TOKEN) or rest_token(self._secret)
+        self._encryption = rest_encryption(self._configuration, self._secret, ANYWHERE)
+        self._mode = mode_of(self._specification, container.folder, container.application_id)
+        self._files = asyncio.ensure_future(asyncio.to_thread(self._open_folder))
+
+    async def run(self) -> Outcome | None:
+        """Run to the end; how the application is to be ended, None where YARN does that."""
+        if _is_successor(self._container):
+            folder = await self._files
+            result_id = self._mode.job_id or self._container.application_id
+            result = await asyncio.to_thread(folder.read_result, result_id)
+            if result is not None:
+                logger.info("an earlier attempt has brought the job to its end")
+                return outcome_of_result(result)
+        for leftover in self._container.folder.glob("blobs-*"):
+            shutil.rmtree(leftover, ignore_errors=True)
+        launcher = ProcessLauncher(sys.executable, coordinator_sinks, str(self._container.folder))
+        try:
+            with tempfile.TemporaryDirectory(prefix="blobs-", dir=self._container.folder) as blobs:
+                return await self._serve(launcher, Path(blobs))
+        finally:
+            await launcher.close()
+
+    async def _serve(self, launcher: ProcessLauncher, blobs: Path) -> Outcome | None:
+        """Open the ports, ask for TaskManagers, do what we are here for, and clean up."""
+        container, configuration = self._container, self._configuration
+        kept = await self._take_over()
+        # The epoch of the job store counts the JobManagers of all attempts.
+        epoch = f"{kept.epoch}-{secrets.token_hex(8)}"
+        control = ControlServer(
+            secret=self._secret,
+            epoch=epoch,
+            accept=lambda link: accept(link),
+            blobs=lambda digest: job_manager.blob(digest),
+            rest_url=lambda: rest_url,
+        )
+        port, has_previous_port = self._listen(control)
+        rpc = f"{container.host}:{port}"
+        survivors = await self._yarn.call(partial(self._yarn.survivors, has_previous_port))
+        if survivors:
+            logger.info("Adopting TaskManagers %s", ", ".join(survivors))
+        driver = YarnDriver(
+            self._yarn,
+            {"FLOW_JOBMANAGER": rpc},
+            memory_mib=self._specification.worker_memory_mib,
+            application_id=container.application_id,
+            resource_managers=yarn_rest.resource_managers(),
+        )
+        driver.adopt(survivors)
+        job_manager = JobManager(
+            configuration,
+            SystemClock(),
+            epoch=epoch,
+            restarts=kept.epoch - 1,
+            coordinators=CoordinatorProcesses(launcher, coordinator_sinks),
+            blob_folder=blobs,
+            checkpoints=DefaultStorage(
+                f"{self._specification.base_url}/checkpoints",
+                shared=True,
+                savepoints=f"{self._specification.base_url}/savepoints",
+                dead_letters=f"{self._specification.base_url}/{DEAD_LETTERS}",
+            ),
+            kept=kept,
+            driver=driver,
+            workers=worker_settings(
+                configuration,
+                minimum=self._specification.minimum_workers(configuration),
+                prefix=f"taskmanager-{kept.epoch}-",
+                adopted=survivors,
+            ),
+            archivist=Archivist(
+                partial(answers, configuration=configuration, logs=_logs(container)),
+                configuration.get(options.ARCHIVE_FOLDER),
+            ),
+        )
+        listeners = rest_sockets(configuration)
+        rest_port = listeners[0].getsockname()[1]
+        behind_proxies = socket.create_server(("127.0.0.1", 0))
+        proxied_port = behind_proxies.getsockname()[1]
+        direct, proxied = self._rest_servers(job_manager, listeners, behind_proxies)
+        scheme = "https" if self._encryption else "http"
+        rest_url = f"{scheme}://{container.host}:{rest_port}"
+        accept: Acceptor = job_manager.connections.accept
+        if self._tokens:
+            accept = self._tokens.passing_on(accept)
+        job_manager.start()
+        await job_manager.recover(is_failure=True)
+        await control.start()
+        for server in (direct, proxied):
+            server.start()
+        text = "JobManager is up version=%s epoch=%s rpc=%s rest=%s"
+        logger.info(text, __version__, job_manager.epoch, rpc, rest_url)
+        address = JobManagerAddress(
+            application_id=container.application_id,
+            attempt=container.attempt,
+            epoch=job_manager.epoch,
+            mode=self._specification.mode,
+            rest=rest_url,
+            rpc=rpc,
+            job_id=self._mode.job_id,
+        )
+        leases = asyncio.ensure_future(self._renew_leases(job_manager))
+        outcome = None
+        try:
+            with watching_memory(configuration, SKEIN_BYTES):
+                outcome = await self._until_the_end(job_manager, kept, address, proxied_port)
+            if outcome is not None:
+                write_outcome(container.folder, outcome.status, outcome.diagnostics)
+            return outcome
+        finally:
+            leases.cancel()
+            killed = self._killed.is_set()
+            logger.info("JobManager shuts down%s", " at once" if killed else "")
+            if outcome is None:
+                job_manager.abandon()  # the next JobManager recovers the jobs
+            await job_manager.close("the application ends", 0.0 if killed else END_GRACE_S)
+            await driver.close()
+            if not killed:
+                await control.stop()
+                await asyncio.gather(direct.close(), proxied.close())
+
+    def _listen(self, control: ControlServer) -> tuple[int, bool]:
+        """Bind the RPC port. Return it, and whether the previous JobManager had the same one."""
+        configuration, port_file = self._configuration, self._container.folder / _PORT_FILE
+        ports = configuration.get(options.YARN_MASTER_PORT)
+        if configuration.contains(options.HA_PORT):
+            ports = [configuration.get(options.HA_PORT)]
+        # TaskManagers keep dialing the port of the JobManager that requested them.
+        previous = (
+            [int(text) for text in port_file.read_text().split()] if port_file.exists() else []
+        )
+        host = configuration.get(options.JOBMANAGER_BIND_HOST)
+        certificates = internal_certificates(configuration, self._secret, ANYWHERE)
+        for candidate in (*previous, *ports):
+            with suppress(ClusterError):
+                port = control.listen(host, candidate, certificates)
+                port_file.write_text(str(port))
+                return port, port in previous
+        raise ClusterError(
+            f"no port of {options.YARN_MASTER_PORT.key} is free on {self._container.host}",
+            hint="allow a larger range, such as 50100-50200",
+        )
+
+    async def _take_over(self) -> KeptJobs:
+        """Become the leader of the application's job store."""
+        folder, storage_dir = await self._files, self._configuration.get(options.HA_STORAGE_DIR)
+        registry = JobRegistry(
+            JobRecords(self._specification.base_url),
+            self._container.application_id,
+            partial(yarn_rest.has_ended, yarn_rest.resource_managers()),
+            self._configuration,
+        )
+        url = await asyncio.to_thread(folder.job_store, storage_dir)
+        is_awaited = self._configuration.get(options.YARN_ATTEMPTS) > 1
+        return await take_over(url, is_awaited, registry)
+
+    async def _renew_leases(self, job_manager: JobManager) -> None:
+        """Keep the archives that new containers and slots need from expiring."""
+        while True:
+            await asyncio.sleep(_LEASE_CHECK_S)
+            for url in {*self._specification.archives, *job_manager.stored_archives()}:
+                try:
+                    now_ms = job_manager.now_ms()
+                    await asyncio.to_thread(renew_lease, filesystem(url), url, now_ms)
+                except (FlowyarnError, OSError) as error:
+                    logger.warning("Cannot renew the lease of %s; retrying later: %s", url, error)
+
+    def _rest_servers(
+        self,
+        job_manager: JobManager,
+        listeners: list[socket.socket],
+        behind_proxies: socket.socket,
+    ) -> tuple[RestServer, RestServer]:
+        """For clients that have the token; and for YARN's proxies, on loopback."""
+        configuration, stop = self._configuration, self._told_to_stop.set
+        log = log_file(configuration, "jobmanager")
+        app = create_app(
+            job_manager,
+            configuration,
+            token=self._token,
+            token_for_all=True,  # the token is required even if the address is bound to loopback
+            log_file=log,
+            shut_down=stop,
+        )
+        direct = RestServer(app, listeners, self._encryption and self._encryption.context)
+        self._prefix = secrets.token_hex(16)
+        behind = create_proxied_app(
+            job_manager, configuration, prefix=self._prefix, log_file=log, shut_down=stop
+        )
+        return direct, RestServer(behind, [behind_proxies])
+
+    async def _until_the_end(
+        self,
+        job_manager: JobManager,
+        kept: KeptJobs,
+        address: JobManagerAddress,
+        proxied_port: int,
+    ) -> Outcome | None:
+        announced = asyncio.ensure_future(self._announce(address, proxied_port))
+        work = asyncio.ensure_future(self._mode.run(job_manager, address.rest, self._keep))
+        killed = asyncio.ensure_future(self._killed.wait())
+        stopped = asyncio.ensure_future(self._told_to_stop.wait())
+        waiting: set[asyncio.Future[Any]] = {work, killed, stopped, announced, kept.deposed}
+        try:
+            while True:
+                done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+                if killed in done or kept.deposed in done:
+                    job_manager.abandon()  # another attempt goes on, or will
+                    return None
+                if announced in done:
+                    # Raises the error: without an announced address no client could find this
+                    # cluster.
+                    announced.result()
+                    waiting.discard(announced)
+                if work in done:
+                    await announced
+                    return await self._kept(work.result())
+                if stopped in done:
+                    return await self._stopped(work)
+        finally:
+            for one in waiting:
+                one.cancel()
+
+    async def _kept(self, outcome: Outcome) -> Outcome:
+        """Store the outcome for a later attempt, in case YARN never learns it."""
+        if outcome.status != "SUCCEEDED" and not self._mode.job_id:
+            name, application_id = self._specification.name, self._container.application_id
+            result = result_of_program(outcome, application_id, name)
+            await asyncio.to_thread((await self._files).write_result, result)
+        return outcome
+
+    async def _stopped(self, work: asyncio.Future[Outcome]) -> Outcome:
+        """Somebody has told the application to stop."""
+        work.cancel()
+        await asyncio.wait([work], timeout=END_GRACE_S)
+        if work.done() and not work.cancelled():
+            return work.result()
+        return Outcome("SUCCEEDED", "stopped as it was told to")
+
+    # ------------------------------------------------------------------ what others can see
+
+    def _open_folder(self) -> ApplicationFolder:
+        """The application's folder on HDFS, made (blocks)."""
+        base = self._specification.base_url
+        folder = ApplicationFolder(filesystem(base), base, self._container.application_id)
+        folder.create()
+        return folder
+
+    async def _announce(self, address: JobManagerAddress, proxied_port: int) -> None:
+        """Say where the JobManager is: on HDFS, to skein's clients, and to YARN's proxies."""
+        # The address has no slash at its end, so that the two forms of skein's address can be told
+        # apart.
+        target = f"http://127.0.0.1:{proxied_port}/{self._prefix}"
+        proxy = await self._yarn.add_page(SKEIN_ROUTE, target, "flowyarn")
+        address = replace(address, proxy=f"{proxy}/")
+        folder = await self._files
+        await self._mode.wait_until_ready()
+        await asyncio.to_thread(self._write_address, folder, address)
+        await self._yarn.publish(ADDRESS_KEY, address.to_json())
+        logger.info("announced proxy=%s folder=%s", proxy, folder.url)
+
+    def _write_address(self, folder: ApplicationFolder, address: JobManagerAddress) -> None:
+        authority = self._encryption.authority if self._encryption else b""
+        folder.write_credentials(self._token, authority)
+        folder.write_address(address)
+
+    async def _keep(self, job: JobView) -> None:
+        result = result_of(job, self._container.application_id)
+        folder = await self._files
+        if (failed_calls := await asyncio.to_thread(archive_of, job.id)) is not None:
+            await asyncio.to_thread(folder.write_failed_calls, job.id, failed_calls)
+        await asyncio.to_thread(folder.write_result, result)
+
+
+def in_container(configuration: Configuration, container: YarnContainer) -> Configuration:
+    """The configuration of a JobManager in this container: where it listens, how it is called."""
+    own = {
+        options.JOBMANAGER_ADDRESS.key: container.host,
+        options.JOBMANAGER_PORT.key: "0",
+        options.REST_ADDRESS.key: container.host,
+        options.SECRET_FILE.key: str((container.folder / SECRET_FILE).resolve()),
+    }
+    for option, value in (
+        (options.JOBMANAGER_BIND_HOST, ANYWHERE),
+        (options.REST_BIND_ADDRESS, ANYWHERE),
+        (options.REST_BIND_PORT, "0"),
+    ):
+        if not configuration.contains(option):
+            own[option.key] = value
+    return Configuration({**configuration.to_dict(), **own})
+
+
+def main() -> int:
+    """Run the process."""
+    container = YarnContainer.current()
+    container.settle_in("jobmanager")
+    # Failed calls go with the container: clients get them from HDFS.
+    os.environ[FAILED_CALLS_VARIABLE] = str(container.folder / "failed-calls")
+    return run_process("jobmanager", serve)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

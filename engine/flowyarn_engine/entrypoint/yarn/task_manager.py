@@ -1,0 +1,43 @@
+"""A TaskManager in a YARN container: `python -m flowyarn_engine.entrypoint.yarn.task_manager`."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from pathlib import Path
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.hadoop.application_directory import SECRET_FILE
+from flowyarn_engine.entrypoint import task_manager
+from flowyarn_engine.entrypoint.process import run_process
+from flowyarn_engine.entrypoint.yarn.container import YarnContainer
+
+
+async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
+    """Run a TaskManager until `stop` is set, or its JobManager tells it to end, or is gone."""
+    own = in_container(configuration, YarnContainer.current())
+    await task_manager.serve(own, stop, near=False)
+
+
+def in_container(configuration: Configuration, container: YarnContainer) -> Configuration:
+    """The configuration of a TaskManager in this container.
+
+    Raises:
+        ClusterError: no JobManager has started it.
+    """
+    return task_manager.requested_by_job_manager(
+        configuration,
+        host=container.host,
+        folder=container.folder,
+        secret=Path(SECRET_FILE).resolve(),
+    )
+
+
+def main() -> int:
+    """Run the process."""
+    YarnContainer.current().settle_in("taskmanager")
+    return run_process("taskmanager", serve)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,64 @@
+"""What the log says of the commands that a JobManager carries out."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+
+from flowyarn.common.job_status import JobStatus
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.control import dispatcher as dispatching
+from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
+from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
+from flowyarn_engine.jobmanager.resourcemanager import workers as working
+from flowyarn_engine.jobmanager.resourcemanager.resource_manager import TaskManagersWanted
+
+logger = logging.getLogger(__name__)
+
+
+def log_command(command: cp.Command, job: Callable[[str], JobMaster | None]) -> None:
+    """Log a command before it is carried out, if people want to know of it.
+
+    Args:
+        command: any.
+        job: gives the master of a job, by its id.
+    """
+    match command:
+        case cp.ClientLost():
+            text = "job is suspended, its client is not heard of any more job=%s"
+            logger.warning(text, command.job_id)
+        case cp.TaskManagerLost():
+            level = logging.INFO if command.expected else logging.WARNING
+            logger.log(level, "TaskManager lost reason=%s", command.reason.message)
+        case TaskManagersWanted() if command.slots:
+            logger.info("slots missing count=%d", command.slots)
+        case working.RequestWorker():
+            logger.info("TaskManager requested id=%s", command.worker_id)
+        case working.ReleaseWorker():
+            logger.info("TaskManager released id=%s reason=%s", command.worker_id, command.reason)
+        case dispatching.Accept() if command.recovered is None:
+            logger.info("job accepted job=%s name=%r", command.graph.job_id, command.graph.name)
+        case jm.StatusChanged():
+            logger.info("job is %s job=%s", command.status.name, command.job_id)
+            if command.status is JobStatus.RESTARTING and (master := job(command.job_id)):
+                _log_cause("job restarts", command.job_id, master.failures.restart_causes[-1])
+        case jm.JobEnded():
+            master = job(command.job_id)
+            if master and master.status in (JobStatus.FAILED, JobStatus.SUSPENDED):
+                assert master.failures.root is not None, "nothing fails without a reason"
+                what = f"job {master.status.name.lower()}"
+                _log_cause(what, command.job_id, master.failures.root)
+
+
+def _log_cause(what: str, job_id: str, record: jm.FailureRecord) -> None:
+    cause = record.failure
+    logger.warning(
+        "%s job=%s task=%s cause=%s: %s\n%s%s",
+        what,
+        job_id,
+        record.task or "-",
+        cause.error_class,
+        cause.message,
+        cause.traceback,
+        cause.hint,
+    )

@@ -1,0 +1,500 @@
+"""A whole JobManager without its sockets: Dispatcher, ResourceManager, JobMasters, heartbeats.
+
+Everything that a JobManager decides is decided by `handle`: events in, commands out, in order. The
+shell (job_manager.py) posts what happens and does what is said; `tests/sim` does the same on
+virtual time. Within, commands of one core that are events of another are passed on until only
+those are left that reach outside.
+
+`at_ms`, the time of an event, is in milliseconds since the epoch and never goes back.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+
+from flowyarn.config import options
+from flowyarn_engine.checkpoint.coordinator import CHECKPOINT_TIMER
+from flowyarn_engine.graph import job_graph_pb2 as graph_pb
+from flowyarn_engine.graph.job_file import is_query
+from flowyarn_engine.jobmanager.control import dispatcher as dispatching
+from flowyarn_engine.jobmanager.control.control_messages import (
+    Begin,
+    CancelJob,
+    ChunkFetched,
+    ClientAlive,
+    ClientLost,
+    Command,
+    ConnectionEnded,
+    CoordinatorsEnded,
+    CoordinatorSent,
+    CoordinatorsSaid,
+    Disconnect,
+    Event,
+    ExpectSlots,
+    Received,
+    Send,
+    Settings,
+    StorageSaid,
+    SubmitJob,
+    SuspendJob,
+    TaskManagerLost,
+    TimerFired,
+    WantSavepoint,
+)
+from flowyarn_engine.jobmanager.control.dispatcher import Dispatcher
+from flowyarn_engine.jobmanager.jobmaster import job_messages as jobs
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import JobCheckpointSettings
+from flowyarn_engine.jobmanager.jobmaster.health_monitor import Examiner
+from flowyarn_engine.jobmanager.jobmaster.job_master import (
+    DEPLOYMENT_TIMER,
+    RESTART_TIMER,
+    JobMaster,
+)
+from flowyarn_engine.jobmanager.jobmaster.restart_strategy import RestartStrategy
+from flowyarn_engine.jobmanager.jobmaster.slot_pool import ReleaseSlots, RenewSlots, RequestSlots
+from flowyarn_engine.jobmanager.resourcemanager import resource_manager as resources
+from flowyarn_engine.jobmanager.resourcemanager import workers as working
+from flowyarn_engine.jobmanager.resourcemanager.resource_manager import ResourceManager
+from flowyarn_engine.jobmanager.resourcemanager.workers import Workers
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.rpc import heartbeat
+from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey, failure
+from flowyarn_engine.rpc.heartbeat import HeartbeatMonitor
+
+__all__ = [
+    "Begin",
+    "CancelJob",
+    "ChunkFetched",
+    "ClientAlive",
+    "ClientLost",
+    "Command",
+    "ConnectionEnded",
+    "ControlPlane",
+    "CoordinatorSent",
+    "CoordinatorsEnded",
+    "CoordinatorsSaid",
+    "Disconnect",
+    "Event",
+    "ExpectSlots",
+    "HEARTBEAT_TIMER",
+    "Received",
+    "Send",
+    "Settings",
+    "StorageSaid",
+    "SubmitJob",
+    "SuspendJob",
+    "TaskManagerLost",
+    "TimerFired",
+    "WantSavepoint",
+]
+
+#: The key of the heartbeat's timer, which runs as long as the JobManager.
+HEARTBEAT_TIMER: TimerKey = ("heartbeat", "")
+#: The first part of the keys of timers that suspend a job whose client is gone.
+CLIENT_TIMER = "client"
+
+# ------------------------------------------------------------------------------------ the core
+
+
+class ControlPlane:
+    """Decides for a cluster.
+
+    Args:
+        settings: limits and intervals.
+        epoch: the leader epoch of this JobManager; no two JobManagers have the same.
+        strategies: gives a new job its restart strategy.
+        checkpoints: says how a new job takes checkpoints; None: not at all.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        epoch: str,
+        strategies: Callable[[graph_pb.JobGraph], RestartStrategy],
+        checkpoints: Callable[[graph_pb.JobGraph], JobCheckpointSettings | None] | None = None,
+    ) -> None:
+        self.epoch = epoch
+        self.settings = settings
+        self.dispatcher = Dispatcher(settings.ended_jobs_max, settings.ended_jobs_ms)
+        self.resources = ResourceManager()
+        self.workers = None if settings.workers is None else Workers(settings.workers)
+        self.heartbeats: HeartbeatMonitor[str] = HeartbeatMonitor(settings.heartbeat_timeout_ms)
+        self.statistics: dict[str, pb.TaskManagerHeartbeat] = {}
+        self._examiner = Examiner()
+        self._strategies = strategies
+        self._checkpoints = checkpoints or (lambda graph: None)
+        self._connection_of: dict[str, int] = {}
+        self._resource_on: dict[int, str] = {}
+        self._at_ms = 0
+        #: Whether the number of slots may have changed, so that `Workers.settle` has to be called.
+        #: At the start it has to ask for the configured minimum.
+        self._slots_changed = True
+        self._out: list[Command] = []
+        self._inner: deque[
+            jobs.JobCommand
+            | resources.ResourceCommand
+            | dispatching.DispatcherCommand
+            | working.WorkerCommand
+        ] = deque()
+
+    def free_slots(self) -> int | None:
+        """How many slots a job could have beside its own; None: as many as it asks for."""
+        free = self.resources.free_slots()
+        if self.workers is None:
+            return free
+        more = self.workers.slots_to_come()
+        return None if more is None else free + more
+
+    def handle(self, event: Event) -> list[Command]:
+        """What follows from an event; the caller carries the commands out in order."""
+        self._at_ms = getattr(event, "at_ms", self._at_ms)
+        match event:
+            case Begin():
+                self._out.append(StartTimer(HEARTBEAT_TIMER, self.settings.heartbeat_interval_ms))
+                if self.workers is not None:
+                    self._inner += self.workers.begin()
+            case SubmitJob():
+                self._inner += self.dispatcher.handle(
+                    dispatching.Submit(event.graph, event.recovered)
+                )
+            case CancelJob():
+                self._to_job(event.job_id, jobs.Cancel(event.at_ms))
+            case SuspendJob():
+                self._to_job(event.job_id, jobs.Suspend(event.reason, event.at_ms))
+            case WantSavepoint():
+                wanted = jobs.SavepointWanted(event.savepoint, event.at_ms, self.free_slots())
+                self._to_job(event.job_id, wanted)
+            case ExpectSlots():
+                self._to_resources(resources.SlotsExpected(event.job_id, event.slots))
+            case ClientAlive():
+                self._await_client(event.job_id)
+            case Received():
+                self._received(event)
+            case ConnectionEnded():
+                resource_id = self._resource_on.get(event.connection)
+                if resource_id is not None:
+                    self._lost(resource_id, event.reason)
+            case TimerFired():
+                self._timer_fired(event)
+            case CoordinatorSent() | ChunkFetched():
+                self._to_job(event.event.job_id, jobs.CoordinatorEvent(event.event))
+            case CoordinatorsSaid():
+                said = jobs.CoordinatorsSaid(event.message, event.at_ms)
+                self._to_job(event.job_id, said)
+            case StorageSaid():
+                self._to_job(event.job_id, jobs.StorageSaid(event.answer, event.at_ms))
+            case CoordinatorsEnded():
+                ended = jobs.CoordinatorsEnded(event.reason, event.at_ms)
+                self._to_job(event.job_id, ended)
+            case working.WorkerEnded() if event.worker_id in self._connection_of:
+                self._to_workers(event)
+                self._lost(event.worker_id, event.reason)
+            case working.WorkerAllocated() | working.WorkerEnded() | working.WorkersWait():
+                self._to_workers(event)
+        self._follow_up()
+        if self.workers is not None and self._slots_changed:
+            self._slots_changed = False
+            self._inner += self.workers.settle(self.resources.missing_slots(), self._at_ms)
+            self._follow_up()
+        out, self._out = self._out, []
+        return out
+
+    def _follow_up(self) -> None:
+        while self._inner:
+            self._carry_out(self._inner.popleft())
+
+    def connected(self, resource_id: str) -> int | None:
+        """The connection of a registered TaskManager."""
+        return self._connection_of.get(resource_id)
+
+    def registered_on(self, connection: int) -> str | None:
+        """The TaskManager that is registered on a connection."""
+        return self._resource_on.get(connection)
+
+    def waiting_reason(self, job_id: str) -> str:
+        """What a job waits for, in one line; empty if it does not wait."""
+        reason = self.resources.waiting_reason(job_id)
+        if not reason:
+            return ""
+        more = "for more, start another TaskManager: flow cluster taskmanager start"
+        why = more if self.workers is None else self.workers.waiting_reason()
+        return f"{reason}; {why}" if why else reason
+
+    # ------------------------------------------------------------------ from outside
+
+    def _received(self, event: Received) -> None:
+        message = event.message
+        if message.epoch != self.epoch:
+            return  # the message was meant for another leader
+        resource_id = self._resource_on.get(event.connection)
+        field = message.WhichOneof("message")
+        if field == "register" and resource_id is None:
+            self._register(event.connection, message.register.info)
+            return
+        if resource_id is None:
+            return
+        self.heartbeats.handle(heartbeat.Heard(resource_id, event.at_ms))
+        match field:
+            case "slot_allocated":
+                offer = message.slot_allocated.offer
+                self._to_resources(resources.SlotAllocated(resource_id, offer))
+            case "slot_lost":
+                lost = message.slot_lost
+                ended = resources.SlotEnded(
+                    resource_id, lost.allocation_id, lost.reason, lost.slot_id, lost.expected
+                )
+                self._to_resources(ended)
+            case "task_state":
+                update = message.task_state
+                reported = jobs.TaskReported(resource_id, update.state, event.at_ms)
+                self._to_job(update.job_id, reported)
+            case "for_job":
+                said = jobs.SlotSaid(resource_id, message.for_job.message, event.at_ms)
+                self._to_job(message.for_job.job_id, said)
+            case "heartbeat":
+                self._statistics(resource_id, message.heartbeat)
+            case "goodbye":
+                why = f"it said goodbye: {message.goodbye.reason}"
+                self._lost(resource_id, why, expected=True)
+
+    def _register(self, connection: int, info: pb.TaskManagerInfo) -> None:
+        if info.resource_id in self._connection_of:
+            if twin := self._living_twin(info):
+                self._refuse(connection, twin)
+                return
+            self._lost(info.resource_id, "it connected again")
+        if self.workers is not None and not self.workers.knows(info.resource_id):
+            self._refuse(connection, "nobody has asked for it, or it was given up meanwhile")
+            return
+        slots = self.resources.total_slots() + info.slots
+        if self.settings.slots_max is not None and slots > self.settings.slots_max:
+            why = f"the cluster has {self.settings.slots_max} slots at most"
+            reason = f"{why} (slotmanager.number-of-slots.max); with this TaskManager: {slots}"
+            self._refuse(connection, reason)
+            return
+        self._connection_of[info.resource_id] = connection
+        self._resource_on[connection] = info.resource_id
+        self.heartbeats.handle(heartbeat.Joined(info.resource_id, self._at_ms))
+        registered = pb.Registered(
+            heartbeat_interval_ms=self.settings.heartbeat_interval_ms,
+            heartbeat_timeout_ms=self.settings.heartbeat_timeout_ms,
+        )
+        self._out.append(Send(connection, pb.ToTaskManager(registered=registered)))
+        self._to_workers(working.WorkerRegistered(info.resource_id))
+        self._to_resources(resources.TaskManagerRegistered(info))
+
+    def _refuse(self, connection: int, reason: str) -> None:
+        refused = pb.ToTaskManager(refused=pb.Refused(reason=reason))
+        self._out.append(Send(connection, refused))
+        self._out.append(Disconnect(connection, reason))
+
+    def _living_twin(self, info: pb.TaskManagerInfo) -> str:
+        """Why a TaskManager is refused whose id another process has that lives; empty otherwise.
+
+        Two of one name would throw each other out for ever.
+        """
+        known = self.resources.task_managers[info.resource_id].info
+        if (known.host, known.pid) == (info.host, info.pid):
+            return ""
+        heard_ms = self.heartbeats.last_heard_ms(info.resource_id)
+        if heard_ms is None or self._at_ms - heard_ms > 2 * self.settings.heartbeat_interval_ms:
+            return ""
+        return (
+            f"a TaskManager {info.resource_id} is there already (process {known.pid} on "
+            f"{known.host}); give each a taskmanager.resource-id of its own"
+        )
+
+    def _lost(self, resource_id: str, why: str, *, expected: bool = False) -> None:
+        """A TaskManager is gone: whatever ran there is lost at once."""
+        connection = self._forget(resource_id)
+        host = self.resources.task_managers[resource_id].info.host
+        reason = failure(
+            "TaskManagerLost",
+            f"TaskManager {resource_id} on {host} was lost: {why}",
+            hint="its log, or the system's (out of memory?), may say more",
+            location=host,
+        )
+        self._out.append(TaskManagerLost(resource_id, reason, expected))
+        self._out.append(Disconnect(connection, why))
+        self._to_resources(resources.TaskManagerGone(resource_id, reason))
+        self._to_workers(working.WorkerLost(resource_id))
+
+    def _forget(self, resource_id: str) -> int:
+        """A TaskManager is not part of the cluster any more; gives its connection."""
+        connection = self._connection_of.pop(resource_id)
+        del self._resource_on[connection]
+        self.statistics.pop(resource_id, None)
+        self.heartbeats.handle(heartbeat.Left(resource_id))
+        return connection
+
+    def _send_home(self, resource_id: str, reason: str) -> None:
+        """Nobody needs a TaskManager any more: it ends by itself, having nothing to do."""
+        connection = self._forget(resource_id)
+        shutdown = pb.ToTaskManager(shutdown=pb.Shutdown(reason=reason))
+        self._out.append(Send(connection, shutdown))
+        self._out.append(Disconnect(connection, reason))
+        gone = failure("TaskManagerReleased", f"TaskManager {resource_id} is released: {reason}")
+        self._to_resources(resources.TaskManagerGone(resource_id, gone))
+
+    def _statistics(self, resource_id: str, beat: pb.TaskManagerHeartbeat) -> None:
+        self.statistics[resource_id] = beat
+        allocations = self.resources.task_managers[resource_id].allocations.values()
+        for job_id in {allocation.job_id for allocation in allocations}:
+            master = self.dispatcher.job(job_id)
+            if master is not None:
+                for metrics in beat.tasks:
+                    master.executions.record_metrics(metrics)
+
+    def _timer_fired(self, event: TimerFired) -> None:
+        purpose, subject = event.key
+        if event.key == HEARTBEAT_TIMER:
+            self._tick(event.at_ms)
+        elif purpose == CLIENT_TIMER:
+            self._out.append(ClientLost(subject))
+            lost = failure("ClientLost", "its client has not been heard of for too long")
+            master = self.dispatcher.job(subject)
+            # A query leaves nothing to resume.
+            if master is not None and is_query(master.graph):
+                self._to_job(subject, jobs.Cancel(event.at_ms))
+            else:
+                self._to_job(subject, jobs.Suspend(lost, event.at_ms))
+        elif purpose == DEPLOYMENT_TIMER:
+            self._to_job(subject, jobs.DeploymentDue(event.at_ms))
+        elif purpose == RESTART_TIMER:
+            self._to_job(subject, jobs.RestartDue(event.at_ms))
+        elif purpose == CHECKPOINT_TIMER:
+            self._to_job(subject, jobs.CheckpointDue(event.at_ms))
+        elif purpose == resources.SLOT_REQUEST_TIMER:
+            why = self.workers.waiting_reason() if self.workers is not None else ""
+            waited_ms = self.slot_request_timeout_ms(subject)
+            self._to_resources(resources.RequestTimedOut(subject, waited_ms, why))
+        else:
+            self._to_workers(working.WorkerTimer(event.key, event.at_ms))
+
+    def _tick(self, at_ms: int) -> None:
+        self._out.append(StartTimer(HEARTBEAT_TIMER, self.settings.heartbeat_interval_ms))
+        self._inner += self.dispatcher.handle(dispatching.Expire(at_ms))
+        self._examiner.examine(self.dispatcher.jobs(), at_ms)
+        for command in self.heartbeats.handle(heartbeat.Tick(at_ms)):
+            if isinstance(command, heartbeat.Silent):
+                seconds = command.silent_ms / 1000
+                self._lost(command.peer, f"silent for {seconds:.0f} s (heartbeat.timeout)")
+            else:
+                request = pb.HeartbeatRequest(sequence=command.sequence)
+                connection = self._connection_of[command.peer]
+                self._out.append(Send(connection, pb.ToTaskManager(heartbeat=request)))
+
+    def _await_client(self, job_id: str) -> None:
+        """A job that is not to outlive its client is suspended unless that is heard of in time."""
+        master = self.dispatcher.job(job_id)
+        if master is None or master.status.is_terminal_state():
+            return
+        if master.graph.cancel_on_client_exit:
+            timeout_ms = self.settings.client_timeout_ms
+            self._out.append(StartTimer((CLIENT_TIMER, job_id), timeout_ms))
+
+    # ------------------------------------------------------------------ between the cores
+
+    def _to_job(self, job_id: str, event: jobs.JobEvent) -> None:
+        master = self.dispatcher.job(job_id)
+        if master is not None:
+            self._inner += master.handle(event)
+
+    def _to_resources(self, event: resources.ResourceEvent) -> None:
+        self._slots_changed = True
+        self._inner += self.resources.handle(event)
+
+    def _to_workers(self, event: working.WorkerEvent) -> None:
+        self._slots_changed = True
+        if self.workers is not None:
+            self._inner += self.workers.handle(event)
+
+    def _carry_out(
+        self,
+        command: jobs.JobCommand
+        | resources.ResourceCommand
+        | dispatching.DispatcherCommand
+        | working.WorkerCommand,
+    ) -> None:
+        """Pass a command on to the core that it is for, or out."""
+        at_ms = self._at_ms
+        match command:
+            case dispatching.Accept():
+                self._out.append(command)
+                self._begin_job(command.graph, command.recovered)
+            case jobs.JobEnded():
+                self._out += [command, StopTimer((CLIENT_TIMER, command.job_id))]
+                self._inner += self.dispatcher.handle(dispatching.Ended(command.job_id, at_ms))
+            case jobs.ToTaskManager():
+                self._send(command.resource_id, command.message, command.if_leader)
+            case RequestSlots():
+                timeout_ms = self.slot_request_timeout_ms(command.job_id)
+                asked = resources.SlotsRequested(command.job_id, command.allocation_ids, timeout_ms)
+                self._to_resources(asked)
+            case RenewSlots():
+                self._to_resources(resources.SlotsRenewed(command.allocation_ids))
+            case ReleaseSlots():
+                released = resources.SlotsReleased(command.allocation_ids, "its job has ended")
+                self._to_resources(released)
+            case resources.Allocate():
+                job = self.dispatcher.job(command.job_id)
+                assert job is not None, "a job that asks for slots is known"
+                allocate = pb.AllocateSlot(
+                    allocation_id=command.allocation_id, job=job.job_information()
+                )
+                self._send(command.resource_id, pb.ToTaskManager(allocate_slot=allocate))
+            case resources.Free():
+                free = pb.FreeSlot(allocation_id=command.allocation_id, reason=command.reason)
+                self._send(command.resource_id, pb.ToTaskManager(free_slot=free))
+            case resources.OfferSlot():
+                arrived = jobs.SlotArrived(command.resource_id, command.host, command.offer, at_ms)
+                self._to_job(command.job_id, arrived)
+            case resources.SlotsGone():
+                lost = jobs.SlotsLost(command.allocation_ids, command.reason, at_ms)
+                self._to_job(command.job_id, lost)
+            case resources.FailRequests():
+                self._to_job(command.job_id, jobs.Fail(command.reason, at_ms))
+            case resources.TaskManagerIdle():
+                self._to_workers(working.WorkerIdle(command.resource_id))
+            case resources.TaskManagerUsed():
+                self._to_workers(working.WorkerUsed(command.resource_id))
+            case working.ReleaseWorker() if command.worker_id in self._connection_of:
+                self._send_home(command.worker_id, command.reason)
+                self._out.append(command)
+            case _:
+                self._out.append(command)
+
+    def _begin_job(self, graph: graph_pb.JobGraph, recovered: jobs.Recovered | None) -> None:
+        """Give a job its master."""
+        end = recovered and recovered.end
+        master = JobMaster(
+            graph,
+            self.epoch,
+            self._strategies(graph),
+            self._at_ms,
+            checkpoints=None if end else self._checkpoints(graph),
+            prior_attempts_max=self.settings.prior_attempts_max,
+            failures_max=self.settings.failures_max,
+            recovered=recovered,
+            restarts_regions=self.settings.restarts_regions,
+        )
+        self.dispatcher.add(master)
+        if end:
+            self._inner += self.dispatcher.handle(dispatching.Ended(master.job_id, end.ended_ms))
+            return
+        self._to_job(master.job_id, jobs.Start(self._at_ms))
+        self._await_client(master.job_id)
+
+    def slot_request_timeout_ms(self, job_id: str) -> int:
+        """How long a job waits for slots: as it was submitted with, else as the cluster says."""
+        job = self.dispatcher.job(job_id)
+        said = job and job.graph.configuration.get(options.SLOT_REQUEST_TIMEOUT.key)
+        if not said:
+            return self.settings.slot_request_timeout_ms
+        return options.SLOT_REQUEST_TIMEOUT.parse(said).to_millis()
+
+    def _send(self, resource_id: str, message: pb.ToTaskManager, if_leader: bool = False) -> None:
+        connection = self._connection_of.get(resource_id)
+        if connection is not None:
+            self._out.append(Send(connection, message, if_leader))

@@ -1,0 +1,214 @@
+"""The jobs of a cluster: which run, which have ended and how, and which are refused."""
+
+from __future__ import annotations
+
+import json
+from collections import deque
+from collections.abc import Iterator
+
+from msgspec import Struct
+
+from flowyarn.common.job_status import JobStatus
+from flowyarn.datastream.executor import JOB_NAME_MAX
+from flowyarn.errors import ClusterError, JobNotFoundError
+from flowyarn_engine.graph import job_graph_pb2 as graph_pb
+from flowyarn_engine.graph.job_file import APPLIED
+from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
+from flowyarn_engine.jobmanager.jobmaster.job_messages import Recovered
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.rpc.commands import failure
+
+#: The version of JobGraphs that this JobManager accepts.
+GRAPH_FORMAT_VERSION = 1
+# ------------------------------------------------------------------------------------- events
+
+
+class Submit(Struct, frozen=True):
+    """Somebody wants a job to run."""
+
+    graph: graph_pb.JobGraph
+    recovered: Recovered | None = None
+
+
+class Ended(Struct, frozen=True):
+    """A JobMaster has said its last word."""
+
+    job_id: str
+    at_ms: int
+
+
+class Expire(Struct, frozen=True):
+    """Time has passed: what ended long ago may be forgotten."""
+
+    at_ms: int
+
+
+# ----------------------------------------------------------------------------------- commands
+
+
+class Accept(Struct, frozen=True):
+    """Make a JobMaster for the job, and start it unless it has ended."""
+
+    graph: graph_pb.JobGraph
+    recovered: Recovered | None = None
+
+
+class Refuse(Struct, frozen=True):
+    """Tell the submitter why not."""
+
+    job_id: str
+    reason: pb.Failure
+
+
+class Forget(Struct, frozen=True):
+    """A job that ended long ago is not remembered any more: drop what is kept for it."""
+
+    job_id: str
+
+
+DispatcherCommand = Accept | Refuse | Forget
+
+# ------------------------------------------------------------------------------------ the core
+
+
+class Dispatcher:
+    """Knows every job; JobMasters are added by its holder when it says `Accept`.
+
+    Args:
+        ended_jobs_max: how many ended jobs are remembered (jobstore.max-capacity).
+        ended_jobs_ms: how long they are (jobstore.expiration-time).
+    """
+
+    def __init__(self, ended_jobs_max: int, ended_jobs_ms: int) -> None:
+        assert ended_jobs_max >= 1, "whoever waits for a job's end must find it"
+        self._ended_jobs_max = ended_jobs_max
+        self._ended_jobs_ms = ended_jobs_ms
+        self._masters: dict[str, JobMaster] = {}
+        self._ended: deque[Ended] = deque()
+
+    def handle(self, event: Submit | Ended | Expire) -> list[DispatcherCommand]:
+        """What follows from an event."""
+        if isinstance(event, Submit):
+            return [self.judge(event.graph, event.recovered)]
+        if isinstance(event, Ended):
+            assert self._masters[event.job_id].status.is_terminal_state()
+            self._ended.append(event)
+        commands: list[DispatcherCommand] = []
+        for ended in list(self._ended):
+            expired = ended.at_ms <= event.at_ms - self._ended_jobs_ms
+            if not expired and len(self._ended) <= self._ended_jobs_max:
+                break
+            if self._is_last_applied(ended.job_id):
+                continue
+            self._ended.remove(ended)
+            del self._masters[ended.job_id]
+            commands.append(Forget(ended.job_id))
+        return commands
+
+    def _is_last_applied(self, job_id: str) -> bool:
+        """Whether a job is the newest of its entry.
+
+        The next `flow apply` goes on from its state, or sees that it has finished.
+        """
+        entry = _entry(self._masters[job_id].graph)
+        if entry is None:
+            return False
+        same = (one for one in self._masters.values() if _entry(one.graph) == entry)
+        return max(same, key=_start_ms).job_id == job_id
+
+    def add(self, master: JobMaster) -> None:
+        """The JobMaster of an accepted job."""
+        self._masters[master.job_id] = master
+
+    def job(self, job_id: str) -> JobMaster | None:
+        """A job by its id, running or ended; None for one that is not known."""
+        return self._masters.get(job_id)
+
+    def master(self, job_id: str) -> JobMaster:
+        """A job that somebody asks for.
+
+        Raises:
+            JobNotFoundError: there is no such job.
+        """
+        master = self._masters.get(job_id)
+        if master is None:
+            raise JobNotFoundError(
+                f"the cluster knows no job {job_id}",
+                hint="`flow list -a` shows the jobs that it knows",
+            )
+        return master
+
+    def jobs(self) -> Iterator[JobMaster]:
+        """All jobs, the oldest first."""
+        return iter(list(self._masters.values()))
+
+    def check(self, graph: graph_pb.JobGraph) -> None:
+        """Look at a job before anything is done for it.
+
+        Raises:
+            ClusterError: it cannot run.
+        """
+        judged = self.judge(graph)
+        if isinstance(judged, Refuse):
+            raise ClusterError(judged.reason.message)
+
+    def _runs_already(self, graph: graph_pb.JobGraph) -> str | None:
+        """What is wrong if two `flow apply` start a job for one entry at the same time."""
+        entry = _entry(graph)
+        for master in self._masters.values() if entry else ():
+            if not master.status.is_terminal_state() and _entry(master.graph) == entry:
+                return f"job {master.job_id} runs for it already; was the folder applied twice?"
+        return None
+
+    def judge(
+        self, graph: graph_pb.JobGraph, recovered: Recovered | None = None
+    ) -> Accept | Refuse:
+        """Whether a job can run."""
+        problem = _problem(graph)
+        if problem is None and graph.job_id in self._masters:
+            problem = "a job of this id was submitted before"
+        if problem is None and recovered is None:
+            problem = self._runs_already(graph)
+        if problem is None:
+            return Accept(graph, recovered)
+        message = f"job {graph.job_id or '(without an id)'} was refused: {problem}"
+        return Refuse(graph.job_id, failure("ClusterError", message))
+
+
+def _start_ms(master: JobMaster) -> int:
+    return master.timestamps[JobStatus.INITIALIZING]
+
+
+def _entry(graph: graph_pb.JobGraph) -> tuple[str, str] | None:
+    """The folder and the entry that `flow apply` has started a job for."""
+    applied = graph.configuration.get(APPLIED, "")
+    if not applied:
+        return None
+    said = json.loads(applied)
+    return said["folder"], said["name"]
+
+
+def _problem(graph: graph_pb.JobGraph) -> str | None:
+    """What is wrong with a graph that may have been made by anybody's client; None if nothing."""
+    if graph.format_version != GRAPH_FORMAT_VERSION:
+        version = graph.format_version
+        return f"its graph has format {version}, this JobManager reads {GRAPH_FORMAT_VERSION}"
+    if len(graph.job_id) != 32 or any(c not in "0123456789abcdef" for c in graph.job_id):
+        return "its id is not 32 hex digits"
+    if len(graph.name) > JOB_NAME_MAX:
+        return f"its name has {len(graph.name):,} characters, {JOB_NAME_MAX:,} are possible"
+    if not graph.vertices:
+        return "it has no operators"
+    ids = {vertex.id for vertex in graph.vertices}
+    if len(ids) != len(graph.vertices):
+        return "two of its vertices have the same id"
+    for vertex in graph.vertices:
+        if not 1 <= vertex.parallelism <= max(1, vertex.max_parallelism):
+            return (
+                f"vertex {vertex.name!r} has parallelism {vertex.parallelism}, "
+                f"and max parallelism {vertex.max_parallelism}"
+            )
+    for position, edge in enumerate(graph.edges):
+        if edge.index != position or edge.source not in ids or edge.target not in ids:
+            return f"its edge {position} is damaged"
+    return None

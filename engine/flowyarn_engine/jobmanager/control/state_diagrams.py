@@ -1,0 +1,78 @@
+"""The page of state diagrams, made from the tables that the code obeys by `scripts/generate`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Set
+from enum import Enum
+from pathlib import Path
+from typing import Final, TypeVar
+
+from flowyarn_engine.jobmanager.jobmaster.slot_pool import SLOT_MOVES
+from flowyarn_engine.jobmanager.jobmaster.states import EXECUTION_MOVES, JOB_MOVES
+from flowyarn_engine.jobmanager.resourcemanager.resource_manager import ALLOCATION_MOVES
+
+S = TypeVar("S", bound=Enum)
+
+#: The page with the diagrams, in a checkout of the repository.
+PAGE: Final = Path("docs/internals/states.md")
+
+_HEAD: Final = """\
+# States
+
+Generated from the tables in `flowyarn_engine/jobmanager` by `scripts/generate`: change them there.
+A move that is not drawn here is refused by the code (`states.move`, `enter`).
+"""
+
+
+def diagram(moves: Mapping[S, Set[S]]) -> str:
+    """A table of moves as a Mermaid state diagram; things begin in the table's first state."""
+    order = list(moves)
+    lines = ["stateDiagram-v2", f"    [*] --> {order[0].name}"]
+    for state, after in moves.items():
+        lines += [f"    {state.name} --> {to.name}" for to in sorted(after, key=order.index)]
+        if not after:
+            lines.append(f"    {state.name} --> [*]")
+    return "\n".join(lines)
+
+
+def page() -> str:
+    """The page's text."""
+    return _HEAD + "".join(
+        f"\n## {title}\n\n{about}\n\n```mermaid\n{drawn}\n```\n"
+        for title, about, drawn in (
+            (
+                "A job",
+                "Kept by its JobMaster; `state` in REST. SUSPENDED and RECONCILING wait for "
+                "high availability.",
+                diagram(JOB_MOVES),
+            ),
+            (
+                "An execution",
+                "One attempt at running a subtask; `status` in REST. RECONCILING waits for high "
+                "availability.",
+                diagram(EXECUTION_MOVES),
+            ),
+            (
+                "A slot, as its job sees it",
+                "An allocation in the SlotPool. A slot that is lost is asked for again under a new "
+                "name.",
+                diagram(SLOT_MOVES),
+            ),
+            (
+                "A slot, as the ResourceManager sees it",
+                "It ends when its TaskManager says that the process is gone.",
+                diagram(ALLOCATION_MOVES),
+            ),
+        )
+    )
+
+
+def write_page(root: Path) -> None:
+    """Write the page into a checkout."""
+    path = root / PAGE
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(page())
+
+
+if __name__ == "__main__":
+    write_page(Path.cwd())

@@ -1,0 +1,1 @@
+"""The JobMaster, which schedules, checkpoints and recovers one job."""

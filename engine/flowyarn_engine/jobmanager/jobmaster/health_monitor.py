@@ -1,0 +1,272 @@
+"""Snapshots of jobs for their diagnosis: what tasks report, and since when it is so.
+
+Taken on each tick of the heartbeat: whoever lists jobs reads what was found then, and asks nothing
+of their subtasks.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from flowyarn.common.job_status import JobStatus
+from flowyarn.records.batch import MAX_WATERMARK
+from flowyarn.system.text import shortened
+from flowyarn_engine.graph import job_graph_pb2 as graph_pb
+from flowyarn_engine.jobmanager.jobmaster import diagnosis
+from flowyarn_engine.jobmanager.jobmaster.diagnosis import (
+    BlockedFigures,
+    CheckpointFigures,
+    ErrorFigures,
+    Input,
+    JobFigures,
+    LateFigures,
+    MemoryFigures,
+    StorageFigures,
+    SubtaskFigures,
+    VertexFigures,
+)
+from flowyarn_engine.jobmanager.jobmaster.execution_graph import Execution
+from flowyarn_engine.jobmanager.jobmaster.job_failures import raised_at
+from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
+from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
+from flowyarn_engine.jobmanager.jobmaster.rescaling import RESCALING
+from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
+
+_DIRECT: Final = (graph_pb.FORWARD, graph_pb.RESCALE)
+_THERE: Final = (ExecutionState.RUNNING, ExecutionState.FINISHED)
+
+
+class _Past(Struct):
+    """What an attempt did when it was looked at last, and since when.
+
+    Attributes:
+        pending, from_watermark: how far a source had come when it began to wait for room.
+        least_pending, least_pending_ms: when the fewest records waited for a source, and how many.
+        dropped, taken: its totals of late records and of all that came.
+    """
+
+    records: int
+    records_since_ms: int
+    watermark: int | None
+    watermark_since_ms: int
+    pressed_since_ms: int | None = None
+    pending: float | None = None
+    from_watermark: int | None = None
+    least_pending: float = math.inf
+    least_pending_ms: int = 0
+    dropped: float = 0.0
+    taken: float = 0.0
+    late: LateFigures | None = None
+    memory: MemoryFigures | None = None
+    memory_samples: tuple[tuple[int, int], ...] = ()
+
+
+class Examiner:
+    """Looks at jobs now and then, and leaves with each what is wrong (`JobMaster.findings`)."""
+
+    def __init__(self) -> None:
+        #: Attempt id -> its earlier figures, for current attempts only.
+        self._past: dict[str, _Past] = {}
+        #: Job ID -> `storage_successes` while a request is outstanding, and since when.
+        self._storage_waits: dict[str, tuple[int, int]] = {}
+
+    def examine(self, jobs: Iterable[JobMaster], now_ms: int) -> None:
+        """Look at all jobs; those that neither run nor are restarted have nothing wrong."""
+        before, self._past = self._past, {}
+        waits, self._storage_waits = self._storage_waits, {}
+        for master in jobs:
+            if master.status in (JobStatus.RUNNING, JobStatus.RESTARTING):
+                figures = replace(
+                    self._figures(master, before, now_ms),
+                    blocked=tuple(_blocked(master)),
+                    storage=self._storage(master, waits.get(master.job_id), now_ms),
+                )
+                master.findings = diagnosis.diagnose(figures)
+                master.trend.add(master.executions, now_ms)
+            else:
+                master.findings = ()
+
+    def _storage(
+        self, master: JobMaster, previous: tuple[int, int] | None, now_ms: int
+    ) -> StorageFigures | None:
+        checkpoints = master.checkpoints
+        if checkpoints is None or not checkpoints.storage_waits:
+            return None
+        successes = checkpoints.storage_successes
+        since_ms = previous[1] if previous and previous[0] == successes else now_ms
+        self._storage_waits[master.job_id] = successes, since_ms
+        return StorageFigures(checkpoints.settings.folder, checkpoints.storage_waits, since_ms)
+
+    def _figures(self, master: JobMaster, before: dict[str, _Past], now_ms: int) -> JobFigures:
+        causes = [one for one in master.failures.restart_causes if not _is_rescaling(one)]
+        errors = tuple(map(_error, causes))
+        current = [one.current for one in master.executions.subtasks()]
+        if master.graph.batch or any(one.state not in _THERE for one in current):
+            return JobFigures(now_ms, None, master.restarts, errors, put_aside=master.put_aside)
+        edges: dict[str, list[Input]] = {}
+        for edge in master.graph.edges:
+            read = Input(
+                edge.source, edge.partitioner == graph_pb.HASH, edge.partitioner in _DIRECT
+            )
+            edges.setdefault(edge.target, []).append(read)
+        vertices = tuple(
+            VertexFigures(
+                vertex.id,
+                shortened(vertex.name),
+                tuple(edges.get(vertex.id, ())),
+                tuple(self._subtask(one.current, before, now_ms) for one in vertex.subtasks),
+            )
+            for vertex in master.executions.vertices.values()
+        )
+        runs_since_ms = max(one.timestamps.get(ExecutionState.RUNNING, 0) for one in current)
+        last = master.checkpoints and master.checkpoints.history.last_completed
+        if last:
+            master.trend.add_size(last.state_bytes, now_ms)
+        return JobFigures(
+            now_ms,
+            runs_since_ms,
+            master.restarts,
+            errors,
+            vertices,
+            _checkpoints(master),
+            tuple(master.trend.state_bytes),
+            master.put_aside,
+        )
+
+    def _subtask(
+        self, execution: Execution, before: dict[str, _Past], now_ms: int
+    ) -> SubtaskFigures:
+        if execution.state is ExecutionState.FINISHED:
+            return SubtaskFigures(watermark=MAX_WATERMARK)
+        io, values = execution.metrics, execution.values
+        watermark = io.output_watermark if io.HasField("output_watermark") else None
+        past = before.get(execution.attempt.id)
+        if past is None:
+            past = _Past(io.records_out, now_ms, watermark, now_ms)
+        self._past[execution.attempt.id] = past
+        if io.records_out != past.records:
+            past.records, past.records_since_ms = io.records_out, now_ms
+        if watermark != past.watermark:
+            past.watermark, past.watermark_since_ms = watermark, now_ms
+        left = execution.pending_records()
+        if left is not None and left <= past.least_pending:
+            past.least_pending, past.least_pending_ms = left, now_ms
+        pressed = values.get("backPressuredTimeMsPerSecond", 0) / 1000
+        if pressed < diagnosis.PRESSED:
+            past.pressed_since_ms = None
+        elif past.pressed_since_ms is None:
+            past.pressed_since_ms, past.pending, past.from_watermark = now_ms, left, watermark
+        dropped = execution.late_records()
+        past.late = _late(past.late, dropped - past.dropped, io.records_in - past.taken, now_ms)
+        past.dropped, past.taken = dropped, io.records_in
+        past.memory = _memory(past.memory, values, now_ms)
+        if used := int(values.get("slotMemoryUsed", 0)):
+            past.memory_samples = _last_minute((*past.memory_samples, (now_ms, used)))
+        return SubtaskFigures(
+            busy=min(values.get("busyTimeMsPerSecond", 0) / 1000, 1.0),
+            pressed=pressed,
+            pressed_since_ms=past.pressed_since_ms,
+            records=values.get("numRecordsInPerSecond", 0),
+            records_since_ms=past.records_since_ms,
+            watermark=watermark,
+            watermark_since_ms=past.watermark_since_ms,
+            idle=io.output_idle,
+            awaits_event_time=io.awaits_event_time,
+            catches_up=_catches_up(past, left, now_ms),
+            pending=left,
+            least_pending=past.least_pending,
+            least_pending_ms=past.least_pending_ms,
+            waits=values.get("busyWaitingTimeMsPerSecond", 0) / 1000,
+            late=past.late,
+            memory=past.memory,
+            memory_samples=past.memory_samples,
+            memory_limit=int(values.get("slotMemoryMax", 0)),
+        )
+
+
+def _blocked(master: JobMaster) -> Iterator[BlockedFigures]:
+    for subtask in master.executions.subtasks():
+        execution = subtask.current
+        call = execution.blocked
+        if call is None or not execution.state.alive:
+            continue
+        # The engine's own long calls are normal while it restores state or sorts a batch input.
+        is_streaming = execution.state is ExecutionState.RUNNING and not master.graph.batch
+        if call.user_frame or is_streaming:
+            is_caller = call.attempt_id == execution.attempt.id
+            task = shortened(subtask.task_name.rpartition("#")[0]) if is_caller else ""
+            frames = call.user_frame, call.inner_frame
+            yield BlockedFigures(task, call.duration_ms, *frames, call.holds_gil)
+
+
+def _last_minute(samples: tuple[tuple[int, int], ...]) -> tuple[tuple[int, int], ...]:
+    """Drop the samples that are not needed to cover GROWTH_MS."""
+    while len(samples) > 4 and samples[-1][0] - samples[1][0] >= diagnosis.GROWTH_MS:
+        samples = samples[1:]
+    return samples
+
+
+def _late(
+    before: LateFigures | None, dropped: float, taken: float, now_ms: int
+) -> LateFigures | None:
+    """The late records so far, with those that were dropped and taken since the last look."""
+    if before is None or now_ms - before.last_ms > diagnosis.LATE_PAUSE_MS:
+        return LateFigures(dropped, taken, now_ms, now_ms) if dropped else None
+    last_ms = now_ms if dropped else before.last_ms
+    return LateFigures(before.dropped + dropped, before.taken + taken, before.first_ms, last_ms)
+
+
+def _memory(
+    before: MemoryFigures | None, values: Mapping[str, float], now_ms: int
+) -> MemoryFigures | None:
+    """What a task's slot occupies, if that is near its limit."""
+    used, limit = values.get("slotMemoryUsed", 0), values.get("slotMemoryMax", 0)
+    if limit <= 0 or used < diagnosis.MEMORY_NEAR * limit:
+        return None
+    return MemoryFigures(int(used), int(limit), before.since_ms if before else now_ms)
+
+
+def _catches_up(past: _Past, pending: float | None, now_ms: int) -> bool:
+    """Whether less is left than when it began to wait for room.
+
+    Where nobody counts what is left, event time tells it: it goes faster than the clock.
+    """
+    if past.pressed_since_ms is None:
+        return False
+    if pending is not None and past.pending is not None:
+        return pending < past.pending
+    if past.watermark is None or past.from_watermark is None:
+        return False
+    return past.watermark - past.from_watermark > now_ms - past.pressed_since_ms
+
+
+def _is_rescaling(record: FailureRecord) -> bool:
+    return record.failure.error_class == RESCALING
+
+
+def _error(record: FailureRecord) -> ErrorFigures:
+    failure = record.failure
+    line = raised_at(failure)
+    _, _, arguments = failure.detail.partition(", called with ")
+    what = f"{failure.error_class} ({line})" if line else failure.error_class
+    return ErrorFigures(what, arguments, record.at_ms)
+
+
+def _checkpoints(master: JobMaster) -> CheckpointFigures | None:
+    checkpoints = master.checkpoints
+    if checkpoints is None or not checkpoints.settings.schedule.interval_ms:
+        return None
+    schedule, history = checkpoints.settings.schedule, checkpoints.history
+    last, failed = history.last_completed, history.last_failed
+    last_ms = last.ended_ms if last else 0
+    return CheckpointFigures(
+        schedule.interval_ms + schedule.min_pause_ms,
+        last_ms,
+        shortened(history.in_progress.waits_for()) if history.in_progress else "",
+        bool(failed and failed.ended_ms > last_ms),
+    )

@@ -1,0 +1,711 @@
+"""One job, from its start to its end: joins the cores that decide parts of it.
+
+Events in, commands out; no clock, no I/O. What it promises:
+- every command of `handle` is to be carried out in order, before the next event is handled;
+- a job ends in FINISHED, FAILED, CANCELED or SUSPENDED, once; `JobEnded` is the last word about it;
+- the failure that a job ends with is the first that was a cause: a task that lost its peer says so,
+  but the peer's own end explains more (job_failures.py);
+- nothing that a dead attempt sends is acted upon.
+
+Every failure restarts the job, if its restart strategy (failover.py) allows: its coordinators end
+at once, its tasks are cancelled; after a delay new coordinators start, then all tasks, in new
+processes. So nothing of the earlier try lives on. A job that is many independent lines restarts
+those that were struck (`region_of`), in the same way; the others go on, and its coordinators too if
+they can.
+
+A job with checkpoints begins each run with what its storage has, then its coordinators, and deploys
+no task before those are ready (job_checkpoints.py). One without an interval does so when somebody
+has asked for a checkpoint or savepoint.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from flowyarn.common.job_status import JobStatus
+from flowyarn.errors import StateError
+from flowyarn_engine.checkpoint.messages import (
+    EndJob,
+    FailJob,
+    Savepoint,
+    SavepointEnded,
+    TimerFired,
+    Wanted,
+)
+from flowyarn_engine.checkpoint.retained import goes_on_from, kept_at_end
+from flowyarn_engine.graph import job_graph_pb2 as graph_pb
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import JobCheckpointSettings
+from flowyarn_engine.jobmanager.jobmaster.diagnosis import Finding
+from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionGraph, ExecutionVertex
+from flowyarn_engine.jobmanager.jobmaster.failover_regions import region_of
+from flowyarn_engine.jobmanager.jobmaster.job_checkpoints import JobCheckpoints, Outcome
+from flowyarn_engine.jobmanager.jobmaster.job_coordinators import JobCoordinators, LastCommits
+from flowyarn_engine.jobmanager.jobmaster.job_failures import JobFailures, record_of
+from flowyarn_engine.jobmanager.jobmaster.job_messages import (
+    Cancel,
+    CheckpointDue,
+    Collected,
+    CoordinatorEvent,
+    CoordinatorsEnded,
+    CoordinatorsSaid,
+    DeploymentDue,
+    Fail,
+    FailureRecord,
+    JobCommand,
+    JobEnded,
+    JobEvent,
+    Recovered,
+    RestartDue,
+    SavepointAnswered,
+    SavepointWanted,
+    SlotArrived,
+    SlotSaid,
+    SlotsLost,
+    Start,
+    StatusChanged,
+    StorageSaid,
+    Suspend,
+    TaskReported,
+    ToTaskManager,
+)
+from flowyarn_engine.jobmanager.jobmaster.job_slots import JobSlots
+from flowyarn_engine.jobmanager.jobmaster.metric_history import Trend
+from flowyarn_engine.jobmanager.jobmaster.operator_events import OperatorEvents
+from flowyarn_engine.jobmanager.jobmaster.rescaling import RESCALING, Rescaling, rescaled
+from flowyarn_engine.jobmanager.jobmaster.restart_strategy import (
+    GiveUp,
+    Repetition,
+    RestartStrategy,
+    TaskFailed,
+)
+from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState, move
+from flowyarn_engine.jobmanager.jobmaster.storage_messages import StorageOpened, StorageRefused
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey, failure
+
+#: The first part of the key of the timer after which more tasks are deployed.
+DEPLOYMENT_TIMER = "deployment"
+#: The first part of the key of the timer that ends the delay before a restart.
+RESTART_TIMER = "restart"
+#: The hint for a failure that a restart strategy would have survived.
+NO_RESTART_HINT = (
+    "the job was not restarted: its client has begun to fetch its results, which would come again; "
+    "write them to a sink instead"
+)
+#: The explanation for a failure that came again after every restart.
+HOPELESS: Final = "it came again after each restart, so the job has ended"
+#: The error and its hint if a job cannot go on because its client fetches results and some are
+#: lost.
+LOST_RESULTS: Final = "results on their way to the client were lost with the JobManager"
+LOST_RESULTS_HINT: Final = "start the job again, or write its results to a sink"
+#: The states of a job that will not finish, while its tasks are ending and its last results are
+#: shown.
+_ENDING: Final = (JobStatus.FAILING, JobStatus.CANCELLING)
+
+
+class JobMaster:
+    """Decides for one job.
+
+    Args:
+        graph: the job.
+        epoch: the leader epoch.
+        strategy: what to do on failures.
+        at_ms: the time.
+        checkpoints: how it takes checkpoints; None: it takes none, and starts from none.
+        prior_attempts_max, failures_max: how many earlier attempts of a subtask, and failures of
+            the job, are kept for display.
+        recovered: what is known of a job that an earlier JobManager led.
+        restarts_regions: only what is connected with a task that failed is restarted.
+
+    Attributes:
+        failures: what went wrong.
+        restarts: how often the job was restarted, or is about to be.
+        checkpoints: its checkpoints; None: it has nothing to do with any.
+        recovered: what was known of it when this JobManager took it over.
+        findings: what is wrong with it, as `figures.Examiner` found when it looked last.
+        put_aside: how many records it has put aside since functions fail on them.
+        trend: its last hour.
+    """
+
+    def __init__(
+        self,
+        graph: graph_pb.JobGraph,
+        epoch: str,
+        strategy: RestartStrategy,
+        at_ms: int,
+        *,
+        checkpoints: JobCheckpointSettings | None = None,
+        prior_attempts_max: int = 16,
+        failures_max: int = 16,
+        recovered: Recovered | None = None,
+        restarts_regions: bool = True,
+    ) -> None:
+        self.job_id = graph.job_id
+        self.graph = graph
+        self.status = JobStatus.INITIALIZING
+        self.timestamps = {JobStatus.INITIALIZING: at_ms}
+        self.failures = JobFailures(failures_max)
+        self.restarts = 0
+        self.findings: tuple[Finding, ...] = ()
+        self.put_aside = 0
+        self.trend = Trend()
+        self.recovered = recovered
+        if recovered is not None:
+            self._recover(recovered, at_ms)
+        self.executions = ExecutionGraph(graph, epoch, at_ms, prior_attempts_max, self.restarts)
+        if recovered is not None and recovered.end is not None:
+            end = recovered.end
+            self.executions.show_ended(end.status is JobStatus.FINISHED, end.ended_ms)
+        self.checkpoints = (
+            None
+            if checkpoints is None
+            else JobCheckpoints(self.executions, checkpoints, recovered is not None)
+        )
+        self._epoch = epoch
+        self._strategy = strategy
+        self._repetition = Repetition()
+        self._restart_due = False
+        self._fails_without_checkpoint: pb.Failure | None = None
+        #: The final status of a job that is ending.
+        self._ends_as = JobStatus.FAILED
+        self._restarts_regions = restarts_regions
+        #: The subtasks that restart while the job is RESTARTING; None if all of them do.
+        self._region: list[ExecutionVertex] | None = None
+        self._collected = False
+        self._join(self.executions)
+        self._rescaling = Rescaling(graph)
+        #: Whether everything that tasks need beside their slots is ready (storage and
+        #: coordinators).
+        self._ready = False
+        self._commands: list[JobCommand] = []
+
+    def _join(self, executions: ExecutionGraph) -> None:
+        self.executions = executions
+        self._slots = JobSlots(executions, self._epoch, self.checkpoints)
+        self._operator_events = OperatorEvents(executions)
+        self._coordinators = JobCoordinators(executions)
+        self._last_commits = LastCommits(self.job_id, self.checkpoints, self._coordinators)
+
+    def rest(self) -> None:
+        """The job is over, and somebody has kept how its tasks ended: let go of them."""
+        assert self.status.is_terminal_state()
+        self.checkpoints = None
+        self._join(ExecutionGraph(graph_pb.JobGraph(job_id=self.job_id), self._epoch, 0))
+
+    def handle(self, event: JobEvent) -> list[JobCommand]:
+        """What follows from an event. Nothing any more once the job has ended."""
+        if self.status.is_terminal_state():
+            return []
+        match event:
+            case Start():
+                self._start(event.at_ms)
+            case Cancel():
+                self._cancel(event.at_ms)
+            case Suspend():
+                self._suspend(record_of(event.reason, event.at_ms, None))
+            case Fail():
+                self._fail(record_of(event.reason, event.at_ms, None))
+            case SlotArrived():
+                self._commands += self._slots.arrived(event)
+                self._deploy_when_ready(event.at_ms)
+            case SlotsLost():
+                self._slots_lost(event)
+            case TaskReported():
+                self._task_reported(event)
+            case SlotSaid() if event.message.HasField("stood_still"):
+                self._let_go_on(event.resource_id, event.message.stood_still.allocation_id)
+            case SlotSaid() if event.message.HasField("operator_event"):
+                self._operator_event(event)
+            case SlotSaid() if self.checkpoints is not None:
+                self._checkpoint(self.checkpoints.heard(event.message, event.at_ms), event.at_ms)
+            case CoordinatorsSaid():
+                self._coordinators_said(event)
+            case StorageSaid():
+                self._storage_said(event)
+            case SavepointWanted():
+                self._savepoint_wanted(event)
+            case CheckpointDue() if self.status in _ENDING:
+                self._commands += self._last_commits.give_up()
+                self._settle(event.at_ms)
+            case CheckpointDue() if self.checkpoints is not None:
+                due = self.checkpoints.handle(TimerFired(event.at_ms))
+                self._checkpoint(due, event.at_ms)
+            case CoordinatorEvent():
+                self._commands += self._operator_events.to_task(event.event)
+            case CoordinatorsEnded():
+                self._coordinators_ended(event)
+            case DeploymentDue():
+                self._deploy_when_ready(event.at_ms)
+            case RestartDue():
+                self._restart_due = True
+                self._settle(event.at_ms)
+        commands, self._commands = self._commands, []
+        return commands
+
+    def job_information(self) -> pb.JobInformation:
+        """What every slot of the job is told."""
+        graph = self.graph
+        return pb.JobInformation(
+            job_id=graph.job_id,
+            name=graph.name,
+            configuration=graph.configuration,
+            environment=graph.environment,
+            cached_files=graph.cached_files,
+            batch=graph.batch,
+            blobs=graph.blobs,
+        )
+
+    # ------------------------------------------------------------------ start and end
+
+    def _recover(self, recovered: Recovered, at_ms: int) -> None:
+        """Begin where an earlier JobManager has left the job: to its client that is a restart."""
+        end = recovered.end
+        self.restarts = recovered.restarts
+        if end is None:
+            past = recovered.past
+            self.timestamps[JobStatus.INITIALIZING] = past.started_ms or at_ms
+            self.failures.history = list(past.failures)
+            self.failures.restart_causes = list(past.restart_causes)
+            reason = failure("JobManagerLost", "another JobManager has taken the job over")
+            self.failures.restarts_for(FailureRecord(reason, at_ms))
+            return
+        if end.failure is not None:
+            record = FailureRecord(end.failure, end.ended_ms, end.failure.task)
+            self.failures.add(record, self.status)
+        self.status = end.status
+        self.timestamps = {JobStatus.INITIALIZING: end.started_ms, end.status: end.ended_ms}
+
+    def _enter(self, status: JobStatus, at_ms: int) -> None:
+        """The one place where the job changes state."""
+        self.status = move(self.status, status)
+        self.timestamps[status] = at_ms
+        self._commands.append(StatusChanged(self.job_id, status))
+
+    def _start(self, at_ms: int) -> None:
+        if self.status is not JobStatus.INITIALIZING:
+            return
+        if self.recovered is not None and self._operator_events.collects:
+            lost = failure("JobManagerLost", LOST_RESULTS, hint=LOST_RESULTS_HINT)
+            self._fail(record_of(lost, at_ms, None))
+            return
+        reason = self._why_not_recovered()
+        if self.checkpoints is not None and self.checkpoints.settings.at_end:
+            # A batch job that has published its final checkpoint only has to commit it.
+            self._fails_without_checkpoint = reason
+        elif reason is not None:
+            self._fail(record_of(reason, at_ms, None))
+            return
+        self._enter(JobStatus.CREATED, at_ms)
+        self._enter(JobStatus.RUNNING, at_ms)
+        self._run(at_ms)
+
+    def _why_not_recovered(self) -> pb.Failure | None:
+        """Ask the restart strategy whether a recovered job without checkpoints starts over."""
+        has_interval = self.checkpoints and self.checkpoints.settings.schedule.interval_ms > 0
+        if self.recovered is None or not self.recovered.is_failure or has_interval:
+            return None
+        # The strategy is new, so it learns the earlier failures first. The last one is this loss.
+        causes = [c for c in self.failures.restart_causes if c.failure.error_class != RESCALING]
+        decision = [self._strategy.handle(TaskFailed(cause.at_ms)) for cause in causes][-1]
+        if not isinstance(decision, GiveUp):
+            return None
+        return failure(
+            "JobManagerLost",
+            "the JobManager failed, and the job has no checkpoints to resume from",
+            detail=f"it was not restarted: {decision.why}",
+            hint="enable checkpointing, or set restart-strategy.type to start over",
+        )
+
+    def _run(self, at_ms: int, region: list[ExecutionVertex] | None = None) -> None:
+        """Start everything, coordinators first; they need to know what the job begins with.
+
+        Args:
+            at_ms: the time.
+            region: if only a part of the job is to start: its subtasks.
+        """
+        self._ready = False
+        if self.checkpoints is not None and self.checkpoints.has_storage:
+            self._commands.append(self.checkpoints.open())
+        elif region is not None:
+            self._ready = True
+        else:
+            specs = self._operator_events.coordinators()
+            start = pb.StartCoordinators(coordinators=specs)
+            self._commands += self._coordinators.start(start)
+            self._ready = True
+            if self.checkpoints is not None:
+                self.checkpoints.begin_anew(at_ms)
+        for subtask in self.executions.subtasks() if region is None else region:
+            subtask.current.enter(ExecutionState.SCHEDULED, at_ms)
+        self._commands += self._slots.require(region)
+
+    def _deploy_when_ready(self, at_ms: int, ready: bool = False) -> None:
+        self._ready |= ready
+        if self._ready and self._slots.complete:
+            self._commands += self._slots.deploy(at_ms)
+            if self._slots.deploying:
+                self._commands.append(StartTimer((DEPLOYMENT_TIMER, self.job_id), 0))
+
+    def _cancel(self, at_ms: int, ends_as: JobStatus = JobStatus.CANCELED) -> None:
+        if self.status in _ENDING:
+            return
+        if self.status is JobStatus.INITIALIZING:
+            self._enter(JobStatus.CREATED, at_ms)
+        self._stop_tasks(ends_as, at_ms)
+
+    def _suspend(self, record: FailureRecord) -> None:
+        if self.status not in _ENDING:
+            self.failures.add(record, self.status)
+            self._cancel(record.at_ms, JobStatus.SUSPENDED)
+
+    def _fail(self, record: FailureRecord) -> None:
+        self.failures.add(record, self.status)
+        if self._rescaling.former is not None and self.status is JobStatus.RUNNING:
+            self._go_back(record)
+            return
+        if self.status in _ENDING:
+            self.failures.explain(record, self.status)
+            return
+        if self.status is JobStatus.INITIALIZING:
+            self._enter(JobStatus.CREATED, record.at_ms)
+        self._stop_tasks(JobStatus.FAILED, record.at_ms)
+
+    def _stop_tasks(self, ends_as: JobStatus, at_ms: int) -> None:
+        if self.status is JobStatus.RESTARTING:
+            self._commands.append(StopTimer(self._restart_timer()))
+        self._ends_as = ends_as
+        if self.checkpoints is not None:
+            retention = self.checkpoints.settings.retention
+            self._coordinators.keeps_checkpoints = kept_at_end(ends_as, retention)
+        fails = ends_as is JobStatus.FAILED
+        self._enter(JobStatus.FAILING if fails else JobStatus.CANCELLING, at_ms)
+        self._stop_checkpoints("the job ends", at_ms)
+        self._commands += self._slots.cancel_tasks(at_ms)
+        self._settle(at_ms)
+
+    def _settle(self, at_ms: int) -> None:
+        """Take the next step if the tasks are where it needs them."""
+        status = self.status
+        if status is JobStatus.RUNNING and self.executions.all_in(ExecutionState.FINISHED):
+            if self._coordinators.alive:
+                self._commands += self._coordinators.drain()
+            else:
+                self._end(JobStatus.FINISHED, at_ms)
+        elif status in _ENDING and self.executions.all_terminal():
+            self._commands += self._last_commits.begin(self.restarts > 0 or self._ready)
+            if self._last_commits.done:
+                self._end(self._ends_as, at_ms)
+        elif status is JobStatus.RESTARTING and self._restart_due and self._region_is_over():
+            self._restart(at_ms)
+
+    def _end(self, status: JobStatus, at_ms: int) -> None:
+        self._answer_rescaling("the job has ended")
+        self._commands += self._coordinators.end()
+        self._enter(status, at_ms)
+        self._commands += self._slots.release()
+        if self.checkpoints is not None:
+            keep = kept_at_end(status, self.checkpoints.settings.retention)
+            folder = self.checkpoints.settings.folder
+            if keep and self.checkpoints.history.has_complete(folder):
+                self.failures.advise(goes_on_from(folder))
+            unfinished = self._coordinators.unfinished
+            self._commands.append(self.checkpoints.close(status, keep, unfinished))
+        self._commands.append(JobEnded(self.job_id))
+
+    # ------------------------------------------------------------------ tasks
+
+    def _slots_lost(self, event: SlotsLost) -> None:
+        failed: list[ExecutionVertex] = []
+        for allocation_id in event.allocation_ids:
+            if not self._slots.owns(allocation_id):
+                continue
+            in_slot = self.executions.in_slot(allocation_id)
+            if in_slot:
+                struck = record_of(event.reason, event.at_ms, in_slot[0])
+                self.failures.explain(struck, self.status)
+            for subtask in in_slot:
+                self._commands += self._operator_events.take_back(subtask)
+            failed += self._slots.lost(allocation_id, event.reason, event.at_ms)
+        if failed:
+            self._failed(record_of(event.reason, event.at_ms, failed[0]), failed)
+        self._settle(event.at_ms)
+
+    def _task_reported(self, event: TaskReported) -> None:
+        subtask = self.executions.current(event.state.attempt.id)
+        if subtask is None or subtask.current.resource_id != event.resource_id:
+            return
+        state = ExecutionState[pb.ExecutionState.Name(event.state.state)]
+        failure = event.state.failure
+        if state is ExecutionState.FAILED and subtask.current.state is ExecutionState.CANCELING:
+            self.failures.explain(record_of(failure, event.at_ms, subtask), self.status)
+        report = self.executions.report(event.state.attempt.id, state, failure, event.at_ms)
+        if event.state.HasField("metrics"):
+            subtask.current.metrics = event.state.metrics
+        if report is None:
+            return
+        if report.state is ExecutionState.RUNNING:
+            self._commands += self._operator_events.introduce(subtask)
+            if self.checkpoints and self.executions.all_in(ExecutionState.RUNNING):
+                self._answer_rescaling()
+                self._checkpoint(self.checkpoints.started(event.at_ms), event.at_ms)
+        elif report.state in (ExecutionState.FAILED, ExecutionState.CANCELED):
+            self._commands += self._operator_events.take_back(subtask)
+        if report.state is ExecutionState.FAILED:
+            self._failed(record_of(failure, event.at_ms, subtask), [subtask])
+        elif report.state is not ExecutionState.CANCELED:
+            pass
+        elif ExecutionState.CANCELING not in subtask.current.timestamps:
+            reason = pb.Failure(
+                error_class="TaskCancelled",
+                message=f"{subtask.task_name} was cancelled, though nobody asked for it",
+            )
+            self._failed(record_of(reason, event.at_ms, subtask), [subtask])
+        elif failure.traceback:
+            self.failures.interrupted(subtask, failure)
+        self._settle(event.at_ms)
+
+    def _let_go_on(self, resource_id: str, allocation_id: str) -> None:
+        """A slot stood still. Is it lost by now, it gets no answer, and its TaskManager ends it."""
+        if self._slots.owns(allocation_id):
+            go_on = pb.ForSlot(allocation_id=allocation_id, message=pb.ToSlot(go_on=pb.GoOn()))
+            answer = pb.ToTaskManager(for_slot=go_on)
+            self._commands.append(ToTaskManager(resource_id, answer, if_leader=True))
+
+    def _operator_event(self, said: SlotSaid) -> None:
+        event = said.message.operator_event
+        if self.status is JobStatus.RESTARTING and self._region is None:
+            return  # the whole job restarts, so its new tasks will send the event again
+        if self._operator_events.wants_checkpoint(event) and self.checkpoints is not None:
+            self._checkpoint(self.checkpoints.handle(Wanted(said.at_ms)), said.at_ms)
+            return
+        passed_on = self._operator_events.from_task(said.resource_id, event)
+        self._collected |= any(isinstance(one, Collected) for one in passed_on)
+        self._commands += passed_on
+
+    # ------------------------------------------------------------------ failures and restarts
+
+    def _failed(self, record: FailureRecord, tasks: Iterable[ExecutionVertex] = ()) -> None:
+        """Something failed that a restart may mend: these tasks, or what belongs to all."""
+        rescaling = self._rescaling.former is not None
+        runs = self.status is JobStatus.RUNNING or (
+            self.status is JobStatus.RESTARTING and self._region is not None
+        )
+        if not runs or rescaling or record.failure.suppresses_restarts:
+            self._fail(record)
+            return
+        completed = self.checkpoints.history.completed if self.checkpoints else 0
+        if record.failure.persists and self._repetition.is_hopeless(record.at_ms, completed):
+            record.failure.hint = "; ".join(filter(None, (record.failure.hint, HOPELESS)))
+            self._fail(record)
+            return
+        decision = self._strategy.handle(TaskFailed(record.at_ms))
+        if isinstance(decision, GiveUp):
+            self._fail(record)
+            return
+        if self._collected:  # after a restart the client would get the same results again
+            record.failure.hint = record.failure.hint or NO_RESTART_HINT
+            self._fail(record)
+            return
+        self.failures.add(record, self.status)
+        self._begin_restart(record, decision.delay_ms, self._struck(tasks))
+
+    def _struck(self, tasks: Iterable[ExecutionVertex]) -> list[ExecutionVertex] | None:
+        """What restarts because these tasks failed; None: all."""
+        coordinators, checkpoints = self._coordinators, self.checkpoints
+        vertices = self.executions.vertices.values()
+        finished = any(vertex.counts[ExecutionState.FINISHED] for vertex in vertices)
+        if (
+            not self._restarts_regions
+            or self._operator_events.collects
+            or (coordinators.alive and not coordinators.outlive)
+            # With checkpoints all tasks end together, after the last one, and that was about to
+            # happen.
+            or (finished and checkpoints is not None and checkpoints.settings.enabled)
+        ):
+            return None
+        before = [] if self.status is JobStatus.RUNNING else self._region or []
+        return region_of(self.executions, [*before, *tasks]) if tasks else None
+
+    def _begin_restart(
+        self, record: FailureRecord, delay_ms: int, region: list[ExecutionVertex] | None = None
+    ) -> None:
+        self.restarts += 1
+        self.failures.restarts_for(record)
+        self._restart_due = False
+        self._region = region
+        if self.status is not JobStatus.RESTARTING:
+            self._enter(JobStatus.RESTARTING, record.at_ms)
+        self._commands.append(StartTimer(self._restart_timer(), delay_ms))
+        self._stop_checkpoints("the job restarts", record.at_ms)
+        if self.checkpoints is not None:
+            self.checkpoints.forget(self.executions.subtasks() if region is None else region)
+        if region is None:
+            self._commands += self._coordinators.end()
+        self._commands += self._slots.cancel_tasks(record.at_ms, region)
+
+    def _region_is_over(self) -> bool:
+        if self._region is None:
+            return self.executions.all_terminal()
+        return all(subtask.current.state.terminal for subtask in self._region)
+
+    def _restart(self, at_ms: int) -> None:
+        region = self._region
+        # Coordinators still count subtasks that had finished before the restart.
+        for subtask in region or ():
+            self._commands += self._operator_events.take_back(subtask)
+        restarting = self.executions.subtasks() if region is None else region
+        self.executions.reset(restarting, self.restarts, at_ms)
+        if self._rescaling.next is not None:
+            self.executions.reshape(self._rescaling.next, at_ms)
+            self._rescaling.next = None
+        if region is None:
+            self._operator_events = OperatorEvents(self.executions)
+        self._enter(JobStatus.RUNNING, at_ms)
+        self._run(at_ms, region)
+
+    def _restart_timer(self) -> TimerKey:
+        return (RESTART_TIMER, self.job_id)
+
+    def _coordinators_said(self, event: CoordinatorsSaid) -> None:
+        if event.message.HasField("coordinators_ready"):
+            self._coordinators.outlive = event.message.coordinators_ready.outlive
+        if self.checkpoints is None:
+            return
+        if event.message.HasField("coordinators_ready"):
+            self._deploy_when_ready(event.at_ms, ready=True)
+        self._checkpoint(self.checkpoints.heard(event.message, event.at_ms), event.at_ms)
+
+    def _coordinators_ended(self, event: CoordinatorsEnded) -> None:
+        coordinators = self._coordinators
+        if not coordinators.alive:
+            return
+        coordinators.ended(well=event.reason is None)
+        settings = self.checkpoints.settings if self.checkpoints is not None else None
+        checkpointed = settings is not None and settings.enabled and not settings.on_demand
+        if event.reason is not None and coordinators.draining and not checkpointed:
+            # All tasks have finished, and their results are visible: a restart would produce them
+            # again.
+            self._fail(record_of(event.reason, event.at_ms, None))
+        elif event.reason is not None:
+            self._failed(record_of(event.reason, event.at_ms, None))
+        elif not (coordinators.draining or coordinators.cancelled):
+            reason = pb.Failure(
+                error_class="CoordinatorError",
+                message="the job's coordinator process ended before the job did",
+            )
+            self._failed(record_of(reason, event.at_ms, None))
+        self._settle(event.at_ms)
+
+    # ------------------------------------------------------------------ checkpoints
+
+    def _storage_said(self, event: StorageSaid) -> None:
+        checkpoints, answer = self.checkpoints, event.answer
+        assert checkpoints is not None, "only checkpoints are stored"
+        if not isinstance(answer, StorageOpened | StorageRefused):
+            self._checkpoint(checkpoints.handle(answer), event.at_ms)
+            if self.status in _ENDING:
+                self._commands += self._last_commits.heard(answer)
+                self._settle(event.at_ms)
+        elif not checkpoints.is_current(answer.run):
+            return
+        elif self.status in _ENDING:
+            specs = self._operator_events.coordinators()
+            self._commands += self._last_commits.opened(answer, specs)
+            self._settle(event.at_ms)
+        elif self.status is not JobStatus.RUNNING:
+            return
+        elif isinstance(answer, StorageRefused):
+            self._fail(record_of(answer.reason, event.at_ms, None))
+        else:
+            self._opened(checkpoints, answer, event.at_ms)
+
+    def _opened(self, checkpoints: JobCheckpoints, answer: StorageOpened, at_ms: int) -> None:
+        """It is known what a run begins with."""
+        try:
+            checkpoints.opened(answer, at_ms)
+        except StateError as error:
+            detail, hint = error.detail or "", error.hint or ""
+            reason = failure("StateError", error.message, detail=detail, hint=hint)
+            self._fail(record_of(reason, at_ms, None))
+            return
+        if self._fails_without_checkpoint is not None and not checkpoints.restored_id:
+            self._fail(record_of(self._fails_without_checkpoint, at_ms, None))
+            return
+        # Only a region of the job restarts, so the coordinators are still running.
+        if self._coordinators.alive:
+            self._deploy_when_ready(at_ms, ready=True)
+            return
+        start = checkpoints.start_coordinators(self._operator_events.coordinators())
+        self._commands += self._coordinators.start(start)
+        self._deploy_when_ready(at_ms, ready=not start.coordinators)
+
+    def _checkpoint(self, outcomes: list[Outcome], at_ms: int) -> None:
+        """Do what comes of an event of the job's checkpoints."""
+        for outcome in outcomes:
+            match outcome:
+                case SavepointEnded(savepoint) if savepoint is self._rescaling.wish:
+                    if outcome.failure:
+                        self._answer_rescaling(outcome.failure)
+                case SavepointEnded():
+                    self._commands.append(SavepointAnswered(self.job_id, outcome))
+                case EndJob(savepoint=savepoint) if savepoint and savepoint is self._rescaling.wish:
+                    self._rescaling.change(savepoint.parallelism)
+                    self._change_parallelism(savepoint, at_ms)
+                case EndJob(savepoint=savepoint) if savepoint is not None and savepoint.cancel:
+                    self._cancel(at_ms)
+                case EndJob():
+                    assert self.checkpoints is not None, "the last of its checkpoints is complete"
+                    self._commands += self.checkpoints.close_tasks()
+                case FailJob():
+                    self.failures.late = frozenset(outcome.late)
+                    reason = failure("CheckpointError", outcome.reason)
+                    self._failed(record_of(reason, at_ms, None))
+                    self._settle(at_ms)
+                case _:
+                    self._commands.append(outcome)
+
+    def _stop_checkpoints(self, why: str, at_ms: int) -> None:
+        if self.checkpoints is not None:
+            self._checkpoint(self.checkpoints.stopped(why, at_ms), at_ms)
+
+    def _savepoint_wanted(self, event: SavepointWanted) -> None:
+        savepoint = event.savepoint
+        refusal = "" if self.checkpoints is not None else "the job takes no checkpoints"
+        if savepoint.parallelism and not refusal:
+            refusal = self._rescaling.ask(savepoint, event.free_slots)
+        if refusal:
+            answer = SavepointEnded(savepoint, refusal)
+            self._commands.append(SavepointAnswered(self.job_id, answer))
+        elif savepoint.parallelism and self.waits_for_slots:
+            self._rescaling.next = rescaled(self.graph, savepoint.parallelism)
+            self._change_parallelism(savepoint, event.at_ms)
+        elif self.checkpoints is not None:
+            self._checkpoint(self.checkpoints.ask(savepoint, event.at_ms), event.at_ms)
+
+    # ------------------------------------------------------------------ another parallelism
+
+    @property
+    def waits_for_slots(self) -> bool:
+        """Whether it would run if there were more slots."""
+        return self.status is JobStatus.RUNNING and not self._slots.complete
+
+    def _change_parallelism(self, wish: Savepoint, at_ms: int) -> None:
+        """No task runs, or all hold still behind a complete checkpoint: start them anew."""
+        why = wish.reason or f"parallelism {wish.parallelism} was asked for"
+        reason = failure(RESCALING, why)
+        self._begin_restart(record_of(reason, at_ms, None), 0)
+        self._settle(at_ms)
+
+    def _go_back(self, record: FailureRecord) -> None:
+        """The job does not start with its new parallelism: it goes on as it was."""
+        self._rescaling.go_back()
+        self._answer_rescaling(f"{record.failure.message}; it goes on as it was")
+        self._begin_restart(record, 0)
+        self._settle(record.at_ms)
+
+    def _answer_rescaling(self, why_not: str = "") -> None:
+        """Answer who wanted another parallelism, if somebody did."""
+        answer = self._rescaling.ended(why_not)
+        if answer is not None:
+            self._commands.append(SavepointAnswered(self.job_id, answer))

@@ -1,0 +1,1 @@
+"""Read-only views of running jobs, and the archive of completed jobs."""

@@ -1,0 +1,502 @@
+"""What the REST server shows: plain values, taken from the control plane at one moment.
+
+Times are milliseconds since the epoch, durations milliseconds; -1: not yet.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+from msgspec import Struct
+from msgspec.structs import asdict
+
+from flowyarn.common.job_client import Restart
+from flowyarn.common.job_status import JobStatus
+from flowyarn.common.time import NO_TIMESTAMP
+from flowyarn.datastream.externalized_checkpoint_retention import ExternalizedCheckpointRetention
+from flowyarn.io.filesystems import join
+from flowyarn_engine.checkpoint.coordinator import CheckpointSettings
+from flowyarn_engine.checkpoint.history import CheckpointHistory, CheckpointRecord, Restored
+from flowyarn_engine.checkpoint.retained import kept_at_end
+from flowyarn_engine.graph.job_file import APPLIED
+from flowyarn_engine.jobmanager.control.control_plane import ControlPlane
+from flowyarn_engine.jobmanager.jobmaster.diagnosis import Finding
+from flowyarn_engine.jobmanager.jobmaster.execution_graph import (
+    Execution,
+    ExecutionJobVertex,
+    ExecutionVertex,
+)
+from flowyarn_engine.jobmanager.jobmaster.job_failures import raised_at
+from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
+from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
+from flowyarn_engine.jobmanager.jobmaster.metric_history import Point
+from flowyarn_engine.jobmanager.jobmaster.rescaling import RESCALING
+from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
+from flowyarn_engine.rpc import control_pb2 as pb
+
+#: The order of events in a job's life that have the same time.
+_ORDER = {state: position for position, state in enumerate(ExecutionState)}
+
+
+class IoView(Struct, frozen=True):
+    """Counters of a subtask, or their sum over subtasks."""
+
+    records_in: int = 0
+    records_out: int = 0
+    bytes_in: int = 0
+    bytes_out: int = 0
+    busy_ms: int = 0
+    idle_ms: int = 0
+    back_pressured_ms: int = 0
+
+
+class AttemptView(Struct, frozen=True):
+    """One attempt at running a subtask.
+
+    Attributes:
+        timestamps: when each state was entered; 0: never.
+        status_durations: how long it was, or has been, in each state it was in.
+        start_ms: when it was deployed. end_ms: when it was over.
+        input_watermark: the least of its inputs; None where there is none yet, as below.
+        input_watermarks: that of each, where there are two.
+        output_watermark: what it sent last.
+        counted: its counters are known.
+        complete: they are final.
+    """
+
+    attempt_id: str
+    subtask: int
+    attempt: int
+    status: ExecutionState
+    host: str
+    task_manager_id: str
+    timestamps: dict[ExecutionState, int]
+    status_durations: dict[ExecutionState, int]
+    start_ms: int
+    end_ms: int
+    duration_ms: int
+    io: IoView
+    counted: bool
+    complete: bool
+    input_watermark: int | None
+    metrics: dict[str, float]
+    failure: pb.Failure | None
+    input_watermarks: tuple[int | None, ...] = ()
+    output_watermark: int | None = None
+
+
+class SubtaskView(Struct, frozen=True):
+    """A subtask: its current attempt and those before, the oldest first."""
+
+    index: int
+    current: AttemptView
+    prior: tuple[AttemptView, ...]
+
+
+class VertexView(Struct, frozen=True):
+    """A vertex of a job."""
+
+    id: str
+    name: str
+    slot_sharing_group: str
+    parallelism: int
+    max_parallelism: int
+    status: ExecutionState
+    counts: dict[ExecutionState, int]
+    start_ms: int
+    end_ms: int
+    duration_ms: int
+    io: IoView
+    complete: bool
+    subtasks: tuple[SubtaskView, ...]
+    operators: tuple[tuple[str, str], ...]
+
+
+class FailureView(Struct, frozen=True):
+    """A failure in a job's life; `task` and what follows are empty where no task was involved."""
+
+    failure: pb.Failure
+    at_ms: int
+    task: str
+    task_manager_id: str
+    host: str
+    subtask: int
+    attempt: int
+
+    def in_a_line(self) -> str:
+        """What went wrong and where: "ValueError: bad in Map (2/4) (job.py, line 12)"."""
+        lines = self.failure.message.strip().splitlines()
+        text = f"{self.failure.error_class}: {lines[0]}" if lines else self.failure.error_class
+        where = re.sub(r"#\d+$", "", self.task)
+        text = f"{text} in {where}" if where else text
+        line = raised_at(self.failure)
+        return f"{text} ({line})" if line else text
+
+
+class CheckpointsView(Struct, frozen=True):
+    """The checkpoints of a job, and how it takes them.
+
+    Attributes:
+        history: the job's own: it changes with the next event.
+        schedule: when they are taken; without an interval, the job only began with one.
+        shared: tasks write their state to `folder`; else the JobManager gets it.
+        folder: the job's own.
+        removed: the job is over, and has left no checkpoint.
+    """
+
+    history: CheckpointHistory
+    schedule: CheckpointSettings
+    exactly_once: bool
+    retention: ExternalizedCheckpointRetention
+    shared: bool
+    folder: str
+    removed: bool
+
+    @property
+    def resumable(self) -> bool:
+        """Whether a new job can start from `folder`."""
+        return self.history.has_complete(self.folder) and not self.removed
+
+    def path(self, record: CheckpointRecord) -> str:
+        """Where a checkpoint is, or was: what `flow run -s` takes."""
+        if record.savepoint is not None:
+            return record.savepoint.folder
+        return join(self.folder, f"chk-{record.checkpoint_id}")
+
+
+class JobSummary(Struct, frozen=True):
+    """A job in a line of a list: what costs next to nothing, however many subtasks it has.
+
+    Attributes:
+        timestamps: when each status was entered; 0: never.
+        counts: how many subtasks are in each state.
+        restarts: how often it was restarted, or is about to be.
+        rescaled: why it has another parallelism than it was started with, or than before; or empty.
+        checkpoints: None: it has nothing to do with any.
+        findings: what was wrong with it when it was looked at last, a few seconds ago.
+        applied: the entry of a jobs.yaml that it runs for, and in which version, as JSON; or empty.
+    """
+
+    id: str
+    name: str
+    status: JobStatus
+    timestamps: dict[JobStatus, int]
+    now_ms: int
+    start_ms: int
+    end_ms: int
+    duration_ms: int
+    last_modification_ms: int
+    counts: dict[ExecutionState, int]
+    restarts: int
+    rescaled: str
+    checkpoints: CheckpointsView | None
+    findings: tuple[Finding, ...]
+    applied: str
+
+
+class JobView(JobSummary, frozen=True):
+    """All about a job.
+
+    Attributes:
+        root_failure: what made it fail, or restart last.
+        failures: its history, the oldest first.
+        last_restarts: the newest last.
+        waiting: what it waits for, in one line, or empty.
+        plan_json: REST's "plan".
+        trend: its last hour, the newest point last.
+    """
+
+    batch: bool
+    vertices: tuple[VertexView, ...]
+    root_failure: FailureView | None
+    failures: tuple[FailureView, ...]
+    last_restarts: tuple[Restart, ...]
+    waiting: str
+    plan_json: str
+    configuration: dict[str, str]
+    cancel_on_client_exit: bool
+    trend: tuple[Point, ...]
+
+
+class TaskManagerView(Struct, frozen=True):
+    """A TaskManager.
+
+    Attributes:
+        last_heartbeat_ms: when it was last heard of.
+        resident_bytes: of its process tree; 0 until the first heartbeat.
+        log_file: the name of its log in its log folder, or empty.
+        jobs: the job of each slot that is in use.
+        slot_pids: the process of each slot that is in use, 0 while it starts.
+    """
+
+    id: str
+    host: str
+    data_port: int
+    pid: int
+    slots: int
+    free_slots: int
+    memory_bytes: int
+    resident_bytes: int
+    cpu_cores: int
+    version: str
+    python: str
+    log_file: str
+    last_heartbeat_ms: int
+    jobs: tuple[str, ...]
+    slot_pids: tuple[int, ...]
+
+
+class ClusterView(Struct, frozen=True):
+    """The cluster in numbers."""
+
+    task_managers: int
+    slots_total: int
+    slots_available: int
+    jobs_running: int
+    jobs_finished: int
+    jobs_cancelled: int
+    jobs_failed: int
+
+
+# -------------------------------------------------------------------------------------- taking
+
+
+def cluster_view(plane: ControlPlane) -> ClusterView:
+    """The cluster now."""
+    statuses = [master.status for master in plane.dispatcher.jobs()]
+    over = (JobStatus.FINISHED, JobStatus.CANCELED, JobStatus.SUSPENDED, JobStatus.FAILED)
+    finished, cancelled, suspended, failed = (statuses.count(status) for status in over)
+    # Flink's overview has no number of suspended jobs, so they count as cancelled.
+    cancelled += suspended
+    return ClusterView(
+        task_managers=len(plane.resources.task_managers),
+        slots_total=plane.resources.total_slots(),
+        slots_available=plane.resources.free_slots(),
+        jobs_running=len(statuses) - finished - cancelled - failed,
+        jobs_finished=finished,
+        jobs_cancelled=cancelled,
+        jobs_failed=failed,
+    )
+
+
+def task_manager_views(plane: ControlPlane) -> list[TaskManagerView]:
+    """All registered TaskManagers, in the order in which they came."""
+    views = []
+    for resource_id, manager in plane.resources.task_managers.items():
+        info, beat = manager.info, plane.statistics.get(resource_id)
+        used = list(manager.allocations.values())
+        views.append(
+            TaskManagerView(
+                id=resource_id,
+                host=info.host,
+                data_port=info.data_port,
+                pid=info.pid,
+                slots=info.slots,
+                free_slots=manager.free,
+                memory_bytes=info.memory_bytes,
+                resident_bytes=beat.resident_bytes if beat else 0,
+                cpu_cores=info.cpu_cores,
+                version=info.version,
+                python=info.python,
+                log_file=info.log_file,
+                last_heartbeat_ms=plane.heartbeats.last_heard_ms(resource_id) or 0,
+                jobs=tuple(allocation.job_id for allocation in used),
+                slot_pids=tuple(allocation.pid for allocation in used),
+            )
+        )
+    return views
+
+
+def job_summary(master: JobMaster, now_ms: int) -> JobSummary:
+    """A job now, in a line."""
+    over = master.status.is_terminal_state()
+    start = master.timestamps[JobStatus.INITIALIZING]
+    end = master.timestamps[master.status] if over else -1
+    current = [s.current for v in master.executions.vertices.values() for s in v.subtasks]
+    states = [execution.state for execution in current]
+    changes = [at_ms for execution in current for at_ms in execution.timestamps.values()]
+    causes = [cause.failure for cause in master.failures.restart_causes]
+    return JobSummary(
+        id=master.job_id,
+        name=master.graph.name,
+        status=master.status,
+        timestamps={status: master.timestamps.get(status, 0) for status in JobStatus},
+        now_ms=now_ms,
+        start_ms=start,
+        end_ms=end,
+        duration_ms=(end if over else now_ms) - start,
+        last_modification_ms=max([*master.timestamps.values(), *changes]),
+        counts={state: states.count(state) for state in ExecutionState},
+        restarts=master.restarts,
+        rescaled=next(
+            (cause.message for cause in reversed(causes) if cause.error_class == RESCALING), ""
+        ),
+        checkpoints=_checkpoints(master),
+        findings=() if over else master.findings,
+        applied=master.graph.configuration.get(APPLIED, ""),
+    )
+
+
+def _checkpoints(master: JobMaster) -> CheckpointsView | None:
+    checkpoints = master.checkpoints
+    if checkpoints is None:
+        return None
+    settings = checkpoints.settings
+    return CheckpointsView(
+        history=checkpoints.history,
+        schedule=settings.schedule,
+        exactly_once=settings.exactly_once,
+        retention=settings.retention,
+        shared=settings.shared,
+        folder=settings.folder,
+        removed=master.status.is_terminal_state()
+        and not kept_at_end(master.status, settings.retention),
+    )
+
+
+def job_view(plane: ControlPlane, master: JobMaster, now_ms: int) -> JobView:
+    """All about a job now."""
+    graph, root = master.graph, master.failures.root
+    summary = job_summary(master, now_ms)
+    restores = summary.checkpoints.history.restores if summary.checkpoints else ()
+    return JobView(
+        **asdict(summary),
+        batch=graph.batch,
+        vertices=tuple(_vertex(v, now_ms) for v in master.executions.vertices.values()),
+        root_failure=_failure(root) if root else None,
+        failures=tuple(map(_failure, master.failures.history)),
+        last_restarts=last_restarts(master, restores),
+        waiting=plane.waiting_reason(master.job_id),
+        plan_json=graph.plan_json,
+        configuration=dict(graph.configuration),
+        cancel_on_client_exit=graph.cancel_on_client_exit,
+        trend=tuple(master.trend.points),
+    )
+
+
+def last_restarts(master: JobMaster, restores: Iterable[Restored]) -> tuple[Restart, ...]:
+    """A job's last restarts, given its last restores.
+
+    The n-th restart made attempt n of each subtask that restarted, the first attempt being 0.
+    """
+    attempts = {
+        one.attempt.attempt_number: one
+        for subtask in master.executions.subtasks()
+        for one in (*subtask.prior, subtask.current)
+    }
+
+    def begun_with(number: int) -> int | None:
+        """The newest checkpoint that had been restored when the attempt was deployed."""
+        attempt = attempts.get(number)
+        if attempt is None or ExecutionState.DEPLOYING not in attempt.timestamps:
+            return None
+        deployed_ms = attempt.timestamps[ExecutionState.DEPLOYING]
+        before = [restore.checkpoint_id for restore in restores if restore.at_ms <= deployed_ms]
+        return before[-1] if before else 0
+
+    causes = master.failures.restart_causes
+    return tuple(
+        Restart(
+            _failure(cause).in_a_line(), cause.at_ms, begun_with(number), cause.failure.traceback
+        )
+        for number, cause in enumerate(causes, master.restarts - len(causes) + 1)
+    )
+
+
+def _failure(record: FailureRecord) -> FailureView:
+    attempt = record.attempt
+    return FailureView(
+        failure=record.failure,
+        at_ms=record.at_ms,
+        task=record.task,
+        task_manager_id=record.resource_id,
+        host=record.host,
+        subtask=attempt.subtask_index if attempt else -1,
+        attempt=attempt.attempt_number if attempt else -1,
+    )
+
+
+def _vertex(vertex: ExecutionJobVertex, now_ms: int) -> VertexView:
+    subtasks = tuple(_subtask(subtask, now_ms) for subtask in vertex.subtasks)
+    currents = [subtask.current for subtask in subtasks]
+    starts = [current.start_ms for current in currents if current.start_ms >= 0]
+    over = all(current.status.terminal for current in currents)
+    start = min(starts, default=-1)
+    end = max(current.end_ms for current in currents) if over else -1
+    return VertexView(
+        id=vertex.id,
+        name=vertex.name,
+        slot_sharing_group=vertex.job_vertex.slot_sharing_group,
+        parallelism=vertex.parallelism,
+        max_parallelism=vertex.job_vertex.max_parallelism,
+        status=vertex.state(),
+        counts=vertex.counts.copy(),
+        start_ms=start,
+        end_ms=end,
+        duration_ms=(end if over else now_ms) - start if start >= 0 else -1,
+        io=_sum([current.io for current in currents]),
+        complete=over,
+        subtasks=subtasks,
+        operators=tuple((op.id, op.name) for op in vertex.job_vertex.operators),
+    )
+
+
+def _sum(parts: list[IoView]) -> IoView:
+    names = IoView.__struct_fields__
+    return IoView(**{name: sum(getattr(part, name) for part in parts) for name in names})
+
+
+def _subtask(subtask: ExecutionVertex, now_ms: int) -> SubtaskView:
+    prior = tuple(_attempt(execution, now_ms) for execution in subtask.prior)
+    return SubtaskView(subtask.subtask_index, _attempt(subtask.current, now_ms), prior)
+
+
+def _attempt(execution: Execution, now_ms: int) -> AttemptView:
+    state, entered = execution.state, execution.timestamps
+    start = entered.get(ExecutionState.DEPLOYING, -1)
+    end = entered[state] if state.terminal else -1
+    io = execution.metrics
+    return AttemptView(
+        attempt_id=execution.attempt.id,
+        subtask=execution.attempt.subtask_index,
+        attempt=execution.attempt.attempt_number,
+        status=state,
+        host=execution.host,
+        task_manager_id=execution.resource_id,
+        timestamps={s: entered.get(s, 0) for s in ExecutionState},
+        status_durations=_durations(execution, now_ms),
+        start_ms=start,
+        end_ms=end,
+        duration_ms=(end if end >= 0 else now_ms) - start if start >= 0 else -1,
+        io=IoView(
+            io.records_in,
+            io.records_out,
+            io.bytes_in,
+            io.bytes_out,
+            io.busy_ms,
+            io.idle_ms,
+            io.back_pressured_ms,
+        ),
+        counted=state.terminal or io.ByteSize() > 0,
+        complete=state.terminal,
+        input_watermark=_watermark(io.input_watermark) if io.ByteSize() else None,
+        input_watermarks=tuple(map(_watermark, io.input_watermarks)),
+        output_watermark=io.output_watermark if io.HasField("output_watermark") else None,
+        metrics=execution.values,
+        failure=execution.failure,
+    )
+
+
+def _watermark(timestamp_ms: int) -> int | None:
+    return None if timestamp_ms == NO_TIMESTAMP else timestamp_ms
+
+
+def _durations(execution: Execution, now_ms: int) -> dict[ExecutionState, int]:
+    """How long the attempt was in each state that is not its end."""
+    moves = sorted(execution.timestamps.items(), key=lambda move: (move[1], _ORDER[move[0]]))
+    durations = {}
+    for (state, since), (_, until) in zip(moves, [*moves[1:], (None, now_ms)], strict=True):
+        if not state.terminal:
+            durations[state] = until - since
+    return durations

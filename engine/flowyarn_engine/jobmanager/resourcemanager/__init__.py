@@ -1,0 +1,1 @@
+"""The ResourceManager, which allocates slots and starts and stops TaskManagers."""

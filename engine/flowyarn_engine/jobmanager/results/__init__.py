@@ -1,0 +1,1 @@
+"""Buffering and delivery of the results that clients collect from jobs."""

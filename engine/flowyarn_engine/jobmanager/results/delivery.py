@@ -1,0 +1,120 @@
+"""How clients get what their jobs have brought: collected records, and how a job has ended."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Awaitable, Callable
+
+from flowyarn.common.job_status import JobStatus
+from flowyarn.errors import ClusterError
+from flowyarn_engine.jobmanager.jobmaster.job_master import (
+    LOST_RESULTS,
+    LOST_RESULTS_HINT,
+    JobMaster,
+)
+from flowyarn_engine.jobmanager.results.store import Results
+from flowyarn_engine.rpc import control_pb2 as pb
+
+logger = logging.getLogger(__name__)
+
+
+class ResultDelivery:
+    """Keeps results until clients have fetched them; on the JobManager's loop.
+
+    Args:
+        master: gives a job's master; raises JobNotFoundError where there is no such job.
+        acknowledge: tells a collecting sink that a chunk of it was fetched.
+        wait_changed: waits until a job's status or results change.
+        changed: wakes those who wait for that.
+        monotonic_ms: the time.
+    """
+
+    def __init__(
+        self,
+        master: Callable[[str], JobMaster],
+        acknowledge: Callable[[pb.OperatorEvent], None],
+        wait_changed: Callable[[str], Awaitable[None]],
+        changed: Callable[[str], None],
+        monotonic_ms: Callable[[], float],
+    ) -> None:
+        self._master = master
+        self._acknowledge = acknowledge
+        self._wait_changed = wait_changed
+        self._changed = changed
+        self._monotonic_ms = monotonic_ms
+        self._results = Results()
+
+    def add(self, job_id: str, event: pb.OperatorEvent) -> None:
+        """Keep a chunk of a collecting sink."""
+        self._results.add(job_id, event)
+        self._changed(job_id)
+
+    def forget(self, job_id: str) -> None:
+        """Nobody will ask for that job any more."""
+        self._results.forget(job_id)
+
+    async def collect(
+        self, job_id: str, operator_id: str, position: int, wait_s: float = 0.0
+    ) -> tuple[list[bytes], int, bool]:
+        """Results of a collecting sink from `position` on, which has arrived up to there.
+
+        Args:
+            job_id: the job.
+            operator_id: the sink.
+            position: 0, then what the last call gave.
+            wait_s: how long to wait if there is nothing yet.
+
+        Returns:
+            pickled lists of records, the next position, and whether that was all.
+
+        Raises:
+            JobNotFoundError: there is no such job.
+            ClusterError: its results were lost with an earlier JobManager.
+        """
+        fetched = self._fetch(job_id, operator_id, position)
+        if not fetched[0] and not fetched[2] and wait_s > 0:
+            try:
+                await asyncio.wait_for(self._wait_changed(job_id), wait_s)
+            except TimeoutError:
+                return fetched
+            fetched = self._fetch(job_id, operator_id, position)
+        return fetched
+
+    def end_fetched(self, job_id: str) -> None:
+        """A client has been told how a job has ended."""
+        self._results.result_fetched(job_id, self._monotonic_ms())
+        self._changed(job_id)
+
+    async def wait_fetched(self, job_id: str, patience_s: float) -> None:
+        """Wait until a client knows how a job has ended, and has all that was collected.
+
+        Args:
+            job_id: the job, which is over.
+            patience_s: a client that has not asked for anything for so long is not waited for.
+        """
+        began_ms = self._monotonic_ms()
+        while not self._results.all_fetched(job_id):
+            last_ms = max(began_ms, self._results.asked_ms(job_id))
+            left_s = patience_s - (self._monotonic_ms() - last_ms) / 1000
+            if left_s <= 0:
+                logger.warning("the client has not fetched the result job=%s", job_id)
+                return
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._wait_changed(job_id), left_s)
+
+    def _fetch(self, job_id: str, operator_id: str, position: int) -> tuple[list[bytes], int, bool]:
+        master = self._master(job_id)
+        is_over = master.status.is_terminal_state()
+        if master.recovered is not None and master.status is JobStatus.FINISHED:
+            raise ClusterError(LOST_RESULTS, hint=LOST_RESULTS_HINT)
+        arrived = self._results.fetch(job_id, operator_id, position, self._monotonic_ms())
+        if arrived is None:
+            return [], position, is_over
+        fetched, all_so_far = arrived
+        if is_over and all_so_far:
+            self._changed(job_id)
+        for event in fetched.acknowledge:
+            self._acknowledge(event)
+        return fetched.chunks, fetched.position, is_over and all_so_far

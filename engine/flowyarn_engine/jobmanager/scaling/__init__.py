@@ -1,0 +1,1 @@
+"""Scaling policies: the autoscaler and reactive mode."""

@@ -1,0 +1,189 @@
+"""Jobs whose parallelism follows their load, or the slots there are; on the JobManager's loop.
+
+What is decided is in `autoscaler.py` and `reactive.py`. Here jobs are looked at, and rescaled as
+`flow rescale` does it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.common.job_status import JobStatus
+from flowyarn.config import options
+from flowyarn.errors import ConfigurationError, FlowyarnError
+from flowyarn_engine.graph import job_graph_pb2 as graph_pb
+from flowyarn_engine.jobmanager.control.control_plane import ControlPlane
+from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionVertex
+from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
+from flowyarn_engine.jobmanager.jobmaster.rescaling import parallelism_for, parallelism_of, rescaled
+from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
+from flowyarn_engine.jobmanager.scaling.autoscaler import Autoscaler, Measured, Step, SubtaskLoad
+from flowyarn_engine.jobmanager.scaling.reactive import Reactive
+from flowyarn_engine.jobmanager.settings import autoscaler_settings
+
+logger = logging.getLogger(__name__)
+
+#: The interval at which jobs are checked for another parallelism (s).
+INTERVAL_S: Final = 0.5
+
+
+class Scaling:
+    """Sees to the parallelism of jobs that leave it to the cluster.
+
+    Args:
+        configuration: the cluster's options; jobs may have others.
+        plane: says how jobs are, and which slots there are.
+        rescale: gives a job another parallelism: its id, that, and why.
+        now_ms: the time.
+    """
+
+    def __init__(
+        self,
+        configuration: Configuration,
+        plane: ControlPlane,
+        rescale: Callable[[str, int, str], Awaitable[None]],
+        now_ms: Callable[[], int],
+    ) -> None:
+        self._configuration = configuration
+        self._plane = plane
+        self._rescale = rescale
+        self._now_ms = now_ms
+        self._watches: dict[str, asyncio.Task[None]] = {}
+
+    def fit(self, graph: graph_pb.JobGraph) -> None:
+        """Give a new job all slots that are free, if it is to have them.
+
+        Raises:
+            ConfigurationError: its options say what cannot be.
+        """
+        both = self._options(graph)
+        reactive = both.get(options.SCHEDULER_MODE) is not None
+        autoscaled = both.get(options.AUTOSCALER_ENABLED)
+        if reactive and autoscaled:
+            raise ConfigurationError(
+                f"{options.SCHEDULER_MODE.key} and {options.AUTOSCALER_ENABLED.key} exclude each "
+                "other",
+                detail="the one gives a job all slots there are, the other those that it needs",
+                hint="set one of them",
+            )
+        if reactive and self._plane.workers is not None:
+            raise ConfigurationError(
+                f"{options.SCHEDULER_MODE.key} is for standalone clusters",
+                detail="on YARN there are as many slots as jobs ask for",
+                hint=f"set {options.AUTOSCALER_ENABLED.key} instead",
+            )
+        own = Configuration(dict(graph.configuration))
+        if own.get(options.AUTOSCALER_ENABLED) and not _has_checkpoints(graph):
+            raise ConfigurationError(
+                f"{options.AUTOSCALER_ENABLED.key} needs checkpoints",
+                detail="a job is rescaled by a restart, which would begin anew without them",
+                hint=f"set {options.CHECKPOINT_INTERVAL.key}, 1 min say",
+            )
+        if reactive and not graph.batch:
+            most = parallelism_for(graph, self._plane.free_slots())
+            if most not in (0, parallelism_of(graph)):
+                shape = rescaled(graph, most)
+                for vertex in graph.vertices:
+                    vertex.parallelism = shape[vertex.id]
+
+    def watch(self, job_id: str) -> None:
+        """A job begins: see to its parallelism from now on, if it leaves that to the cluster."""
+        master = self._plane.dispatcher.job(job_id)
+        if master is None or not _has_checkpoints(master.graph):
+            return
+        both = self._options(master.graph)
+        decide: Callable[[JobMaster], Step | None]
+        if both.get(options.SCHEDULER_MODE) is not None:
+            interval_ms = both.get(options.SCALING_INTERVAL_MIN).to_millis()
+            reactive = Reactive(interval_ms)
+
+            def decide(master: JobMaster) -> Step | None:
+                return self._by_slots(reactive, master)
+
+        elif both.get(options.AUTOSCALER_ENABLED):
+            autoscaler = Autoscaler(autoscaler_settings(both))
+
+            def decide(master: JobMaster) -> Step | None:
+                return self._by_load(autoscaler, master)
+
+        else:
+            return
+        watch = asyncio.get_running_loop().create_task(self._watch(master, decide))
+        self._watches[job_id] = watch
+        watch.add_done_callback(lambda _: self._watches.pop(job_id, None))
+
+    def close(self) -> None:
+        """Leave all jobs as they are."""
+        for watch in self._watches.values():
+            watch.cancel()
+
+    async def _watch(self, master: JobMaster, decide: Callable[[JobMaster], Step | None]) -> None:
+        while not master.status.is_terminal_state():
+            step = decide(master)
+            if step is not None:
+                before = parallelism_of(master.graph)
+                reason = f"parallelism {step.parallelism} instead of {before}: {step.reason}"
+                logger.info("job is rescaled job=%s %s", master.job_id, reason)
+                try:
+                    await self._rescale(master.job_id, step.parallelism, reason)
+                except FlowyarnError as error:
+                    logger.warning("job is not rescaled job=%s: %s", master.job_id, error)
+            await asyncio.sleep(INTERVAL_S)
+
+    def _by_slots(self, reactive: Reactive, master: JobMaster) -> Step | None:
+        waits = master.waits_for_slots
+        if not (waits or _runs(master)):
+            return None
+        possible = parallelism_for(master.graph, self._slots_of(master))
+        return reactive.handle(self._now_ms(), parallelism_of(master.graph), possible, waits=waits)
+
+    def _by_load(self, autoscaler: Autoscaler, master: JobMaster) -> Step | None:
+        parallelism = parallelism_of(master.graph)
+        if not _runs(master) or not parallelism:
+            return None
+        subtasks = tuple(_load(subtask) for subtask in master.executions.subtasks())
+        measured = Measured(
+            self._now_ms(),
+            master.restarts,
+            parallelism,
+            parallelism_for(master.graph, self._slots_of(master)),
+            subtasks,
+        )
+        return autoscaler.handle(measured)
+
+    def _slots_of(self, master: JobMaster) -> int | None:
+        """How many slots a job has or could have; None: as many as it likes."""
+        free = self._plane.free_slots()
+        return None if free is None else self._plane.resources.slots_of(master.job_id) + free
+
+    def _options(self, graph: graph_pb.JobGraph) -> Configuration:
+        both = Configuration(self._configuration)
+        both.add_all(Configuration(dict(graph.configuration)))
+        return both
+
+
+def _has_checkpoints(graph: graph_pb.JobGraph) -> bool:
+    job = Configuration(dict(graph.configuration))
+    return job.get(options.CHECKPOINT_INTERVAL) is not None and not graph.batch
+
+
+def _runs(master: JobMaster) -> bool:
+    return master.status is JobStatus.RUNNING and master.executions.all_in(ExecutionState.RUNNING)
+
+
+def _load(subtask: ExecutionVertex) -> SubtaskLoad:
+    current = subtask.current
+    io, vertex = current.metrics, subtask.vertex.job_vertex
+    return SubtaskLoad(
+        vertex=vertex.name,
+        source=vertex.is_source,
+        busy_ms=io.busy_ms,
+        idle_ms=io.idle_ms,
+        back_pressured_ms=io.back_pressured_ms,
+        records=io.records_in,
+        pending=current.pending_records(),
+    )

@@ -1,0 +1,1 @@
+"""The JobManager's persistent data: jobs, BLOBs, checkpoints and failed calls."""

@@ -1,0 +1,332 @@
+"""Where jobs keep their checkpoints, as the JobManager's shell has it: a thread a job.
+
+A file system may take minutes, or not answer at all, and nobody else is to wait for it. What a job
+wants of it is done one after the other, as `CheckpointStore` demands.
+"""
+
+from __future__ import annotations
+
+import logging
+import queue
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from flowyarn.config import options
+from flowyarn.errors import ConfigurationError, FlowyarnError, StateError
+from flowyarn.io.filesystems import join, local_path, writing
+from flowyarn.system.run_directory import own_folder
+from flowyarn_engine.checkpoint import metadata
+from flowyarn_engine.checkpoint.default_directory_cleanup import limit_leftovers
+from flowyarn_engine.checkpoint.files import files_of
+from flowyarn_engine.checkpoint.messages import (
+    Declined,
+    FolderMade,
+    MakeFolder,
+    NotPublished,
+    Published,
+    Sweep,
+)
+from flowyarn_engine.checkpoint.metadata import DamagedCheckpointError
+from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
+from flowyarn_engine.checkpoint.retained import holds_results, next_id, to_restore
+from flowyarn_engine.checkpoint.savepoint_directory import SavepointFolder, find_savepoint
+from flowyarn_engine.checkpoint.store import (
+    COMMITTED,
+    METADATA,
+    CheckpointStore,
+    NotLeaderError,
+)
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import JobCheckpointSettings
+from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
+    CloseStorage,
+    DiscardSavepoint,
+    MarkCommitted,
+    OpenStorage,
+    PublishMetadata,
+    RestoredState,
+    StorageAction,
+    StorageAnswer,
+    StorageOpened,
+    StorageRefused,
+)
+from flowyarn_engine.jobmanager.storage.failed_call_store import keep_beside_checkpoints
+from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.rpc.commands import failure
+
+logger = logging.getLogger(__name__)
+
+#: The pause before a failed file operation is tried again (s).
+RETRY_S: Final = 1.0
+
+#: For how long after a job's end its checkpoints are tried to be removed (s).
+CLOSE_S: Final = 60.0
+
+#: The epoch of every leader if jobs do not outlive their JobManager.
+_EPOCH: Final = 1
+
+
+class JobStorage:
+    """The checkpoints of one job.
+
+    Args:
+        job_id: named in the log.
+        settings: where they are.
+        answer: takes answers, on the storage's thread.
+        now_ms: the time.
+        kept: the job is among them, and its folders are made; None: it ends with the JobManager.
+    """
+
+    def __init__(
+        self,
+        job_id: str,
+        settings: JobCheckpointSettings,
+        answer: Callable[[StorageAnswer], None],
+        now_ms: Callable[[], int],
+        kept: KeptJobs | None = None,
+    ) -> None:
+        self._job_id = job_id
+        self._settings = settings
+        self._answer = answer
+        self._now_ms = now_ms
+        self._kept = kept
+        self._store: CheckpointStore | None = None
+        #: Checkpoint id -> the savepoint of that checkpoint, if it may hold uncommitted results.
+        self._savepoints: dict[int, SavepointFolder] = {}
+        self._actions: queue.SimpleQueue[StorageAction] = queue.SimpleQueue()
+        self._closing = threading.Event()
+        self._thread = threading.Thread(
+            target=self._run, name=f"flowyarn-checkpoints-{job_id[:8]}", daemon=True
+        )
+        self._thread.start()
+
+    def carry_out(self, action: StorageAction) -> None:
+        """Have something done after all that was wanted before; returns at once."""
+        if isinstance(action, CloseStorage):
+            self._closing.set()
+        self._actions.put(action)
+
+    @property
+    def busy(self) -> bool:
+        """Whether it is not closed yet."""
+        return self._thread.is_alive()
+
+    def join(self, timeout_s: float) -> None:
+        """Wait until all is done; nothing comes after `CloseStorage`."""
+        self._thread.join(timeout_s)
+
+    # ---------------------------------------------------------------------- the thread
+
+    def _run(self) -> None:
+        while True:
+            action = self._actions.get()
+            match action:
+                case OpenStorage():
+                    self._open(action)
+                case MakeFolder():
+                    self._make_folder(action)
+                case PublishMetadata():
+                    self._publish(action)
+                case DiscardSavepoint():
+                    with self._tolerated("removing a savepoint that failed"):
+                        _savepoint_folder(action.folder).discard()
+                case MarkCommitted():
+                    with self._tolerated("marking what is committed"):
+                        self._mark_committed(action.checkpoint_id)
+                case Sweep():
+                    with self._tolerated("removing old checkpoints"):
+                        self._opened.sweep(action.checkpoint_id, self._settings.retained)
+                case CloseStorage():
+                    self._close(action)
+                    return
+
+    @property
+    def _opened(self) -> CheckpointStore:
+        assert self._store is not None, "the storage is opened first"
+        return self._store
+
+    @contextmanager
+    def _tolerated(self, what: str) -> Iterator[None]:
+        """What fails here is done with the next checkpoint, or is of no harm."""
+        try:
+            yield
+        except FlowyarnError as error:
+            logger.warning("%s failed job=%s: %s", what, self._job_id, error)
+
+    def _open(self, action: OpenStorage) -> None:
+        while not self._closing.is_set():
+            try:
+                answer = self._begin(action)
+            except (ConfigurationError, StateError, NotLeaderError) as error:
+                if self._kept is None or self._kept.still_leads():
+                    self._refuse(action, error)
+                return
+            except FlowyarnError as error:
+                # At the first start a wrong folder is the likelier reason, so there is no second
+                # try.
+                if action.first:
+                    self._refuse(action, error)
+                    return
+                # A storage that cannot be reached does not mean that the checkpoint is missing, so
+                # it is tried again.
+                logger.warning("checkpoints cannot be read job=%s: %s", self._job_id, error)
+                self._closing.wait(RETRY_S)
+            else:
+                self._answer(answer)
+                return
+
+    def _refuse(self, action: OpenStorage, error: FlowyarnError) -> None:
+        reason = failure(
+            type(error).__name__, error.message, detail=error.detail or "", hint=error.hint or ""
+        )
+        self._answer(StorageRefused(action.run, reason))
+
+    def _begin(self, action: OpenStorage) -> StorageOpened:
+        settings = self._settings
+        if settings.enabled and self._store is None:
+            self._store = self._submitted()
+        first_id = 1
+        if self._store is not None:
+            self._store.take_over()
+            newest = self._newest(self._store)
+            first_id = next_id(self._store.stored())
+            if newest is not None:
+                return StorageOpened(action.run, newest, first_id)
+        if not settings.savepoint:
+            return StorageOpened(action.run, None, first_id)
+        folder, content = find_savepoint(settings.savepoint)
+        committed = files_of(folder).exists(join(folder, COMMITTED))
+        state = RestoredState(content, folder, committed)
+        return StorageOpened(action.run, state, max(first_id, content.checkpoint_id + 1))
+
+    def _submitted(self) -> CheckpointStore:
+        """The store of the job, whose folders are made where they are not."""
+        settings = self._settings
+        epoch = _EPOCH if self._kept is None else self._kept.epoch
+        store = CheckpointStore(files_of(settings.folder), settings.folder, epoch)
+        if self._kept is not None:
+            return store
+        try:
+            if settings.parent:
+                with writing(settings.parent):
+                    own_folder(Path(settings.parent))
+            store.submit(settings.mode)
+        except FlowyarnError as error:
+            error.hint = error.hint or f"{options.CHECKPOINT_DIR.key} can name another folder"
+            raise
+        return store
+
+    def _newest(self, store: CheckpointStore) -> RestoredState | None:
+        stored = store.stored()
+        unreadable: list[int] = []
+        while (checkpoint_id := to_restore(stored, unreadable)) is not None:
+            path = store.path(checkpoint_id)
+            try:
+                content = metadata.read(store.read(checkpoint_id), join(path, METADATA))
+            except DamagedCheckpointError as error:
+                logger.warning("a checkpoint is passed over job=%s: %s", self._job_id, error)
+                unreadable.append(checkpoint_id)
+                continue
+            committed = {one.checkpoint_id: one.committed for one in stored}[checkpoint_id]
+            return RestoredState(content, path, committed)
+        return None
+
+    def _make_folder(self, action: MakeFolder) -> None:
+        try:
+            # The job has no interval: its storage is created with the first savepoint.
+            if self._store is None:
+                self._store = self._submitted()
+            self._store.make_folder(action.checkpoint_id)
+            if action.savepoint and action.savepoint.folder:
+                _savepoint_folder(action.savepoint.folder).make(self._settings.mode)
+        except FlowyarnError as error:
+            self._answer(Declined(action.checkpoint_id, str(error), self._now_ms()))
+        else:
+            self._answer(FolderMade(action.checkpoint_id))
+
+    def _publish(self, action: PublishMetadata) -> None:
+        checkpoint_id = action.checkpoint_id
+        reason = ""
+        try:
+            self._write_savepoint(action)
+            self._opened.publish(checkpoint_id, metadata.write(action.metadata))
+            complete = True
+        except FlowyarnError as error:
+            reason = str(error)
+            complete = self._settled(checkpoint_id)
+        if complete:
+            self._answer(Published(checkpoint_id, self._now_ms()))
+        else:
+            self._answer(NotPublished(checkpoint_id, reason, self._now_ms()))
+
+    def _write_savepoint(self, action: PublishMetadata) -> None:
+        """Copy the checkpoint to whoever asked for it.
+
+        That comes first: a copy can be discarded if the checkpoint fails, while a complete
+        checkpoint could not be taken back if the copy failed.
+        """
+        savepoint = action.savepoint
+        if savepoint is None or not savepoint.folder:
+            return
+        content = CheckpointMetadata()
+        content.CopyFrom(action.metadata)
+        content.savepoint = True
+        folder = _savepoint_folder(savepoint.folder)
+        checkpoint = self._opened.path(action.checkpoint_id)
+        folder.write(files_of(checkpoint), checkpoint, metadata.write(content))
+        self._savepoints[action.checkpoint_id] = folder
+
+    def _mark_committed(self, checkpoint_id: int) -> None:
+        self._opened.mark_committed(checkpoint_id)
+        for older in [one for one in self._savepoints if one <= checkpoint_id]:
+            self._savepoints.pop(older).mark_committed()
+
+    def _settled(self, checkpoint_id: int) -> bool:
+        """Whether a checkpoint whose publication failed is complete; waits until that is sure."""
+        while not self._closing.is_set():
+            try:
+                return self._opened.settle(checkpoint_id)
+            except FlowyarnError as error:
+                logger.warning("checkpoints are out of reach job=%s: %s", self._job_id, error)
+                self._closing.wait(RETRY_S)
+        return False
+
+    def _close(self, action: CloseStorage) -> None:
+        store = self._store
+        if store is None and self._kept is not None and self._settings.enabled:
+            store = self._submitted()  # an earlier JobManager may have created the folder
+        if store is None:
+            return
+        waiting = threading.Event()
+        for _ in range(int(CLOSE_S / RETRY_S)):
+            try:
+                left = action.unfinished or (not action.committed and holds_results(store.stored()))
+                if left and not action.keep:
+                    text = "the last checkpoint stays, its results are not committed job=%s in %s"
+                    logger.warning(text, self._job_id, self._settings.folder)
+                if left or action.keep:
+                    store.retain(self._settings.retained)
+                    with self._tolerated("keeping failed calls with the checkpoint"):
+                        keep_beside_checkpoints(self._job_id, self._settings.folder)
+                    self._limit_leftovers()
+                else:
+                    store.remove_job()
+                return
+            except NotLeaderError:
+                return
+            except FlowyarnError as error:
+                last = error
+                waiting.wait(RETRY_S)
+        logger.warning("checkpoints were not removed job=%s: %s", self._job_id, last)
+
+    def _limit_leftovers(self) -> None:
+        bytes_max, folder = self._settings.left_bytes_max, Path(local_path(self._settings.folder))
+        if bytes_max is not None:
+            with writing(str(folder.parent)):
+                limit_leftovers(folder.parent, bytes_max, folder.name)
+
+
+def _savepoint_folder(path: str) -> SavepointFolder:
+    return SavepointFolder(files_of(path), path)

@@ -1,0 +1,224 @@
+"""The calls of users' functions that failed, each with the program of its job: for `flow debug`.
+
+They lie in this user's run folder, where they outlive the JobManager, and an embedded job its
+program. A folder for each job:
+
+    calls/<number>         what a function was called with when its task failed: a Python literal
+    dead-letters           the path of the job's dead-letter records, if it has any
+    job_graph, blobs/      the job as it was submitted, as in the `job.zip` of an application
+
+A job whose last checkpoint outlives it leaves a copy there, which outlives the machine, too.
+
+Tasks write dead-letter records to durable storage (`checkpoint/dead_letters.py`). The folder of
+such a job is never evicted, because `flow debug` finds the records through it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import logging
+import os
+import re
+import shutil
+import threading
+import zipfile
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from flowyarn.config import options
+from flowyarn.errors import FlowyarnError
+from flowyarn.io.filesystems import join, reading
+from flowyarn.system.run_directory import failed_calls_folder
+from flowyarn_engine.checkpoint.dead_letters import DeadLetterStore
+from flowyarn_engine.checkpoint.files import PRIVATE, files_of
+from flowyarn_engine.graph.job_graph_pb2 import JobGraph
+from flowyarn_engine.rpc import control_pb2 as pb
+
+logger = logging.getLogger(__name__)
+
+#: Failed calls are kept for this many jobs, those that have failed last.
+JOBS_MAX: Final = 20
+#: The number of calls that are kept for each job, the last ones: a job may fail again and again.
+CALLS_MAX: Final = 10
+#: Larger files of a program are not kept, since the JobManager's event loop writes them.
+BLOB_BYTES_MAX: Final = 64 << 20
+#: The path of the copy within the folder of a job's checkpoints.
+BESIDE_CHECKPOINTS: Final = ("failed-calls", "job.zip")
+_DEAD_LETTERS: Final = "dead-letters"
+
+
+class FailedCalls:
+    """Keeps the failed calls of a JobManager's jobs.
+
+    Args:
+        blob: gives a blob of a job that runs.
+    """
+
+    def __init__(self, blob: Callable[[str], bytes | None]) -> None:
+        self._blob = blob
+        #: Job ID -> operator ID and subtask -> the number of stored dead-letter records.
+        self._dead_letters: dict[str, dict[tuple[str, int], int]] = {}
+        self._uploads: dict[str, threading.Thread] = {}
+
+    def add(self, graph: JobGraph, call: pb.FailedCall) -> int:
+        """Store a failed call or a count of dead-letter records. Errors are only logged.
+
+        Returns:
+            The number of the job's dead-letter records.
+        """
+        if call.put_aside:
+            counts = self._dead_letters.setdefault(graph.job_id, {})
+            counts[call.operator_id, call.subtask_index] = call.number
+        try:
+            if not call.put_aside:
+                self._add_failure(self._folder(graph), call.text)
+            elif call.number:
+                self._link_dead_letters(graph)
+        except (OSError, FlowyarnError) as error:
+            logger.warning("a failed call is not kept job=%s cause=%s", graph.job_id, error)
+        counts = self._dead_letters.get(graph.job_id, {})
+        # After a rescale, the remaining subtasks count the records of the removed ones.
+        return sum(
+            count
+            for (operator_id, subtask_index), count in counts.items()
+            if subtask_index < _parallelism(graph, operator_id)
+        )
+
+    async def close(self, timeout_s: float) -> None:
+        """Wait for the programs that are being copied to their dead-letter records."""
+        for upload in list(self._uploads.values()):
+            if upload.is_alive():
+                await asyncio.to_thread(upload.join, timeout_s)
+
+    def _link_dead_letters(self, graph: JobGraph) -> None:
+        folder = self._folder(graph)
+        if graph.job_id in self._uploads:
+            return
+        configuration = graph.configuration
+        root = configuration[options.FAILED_RECORDS_DIR.key]
+        mode = int(configuration[options.CHECKPOINT_PERMISSIONS.key], 8)
+        store = DeadLetterStore.of_job(root, graph.name, graph.job_id, mode)
+        _write(folder / _DEAD_LETTERS, store.path.encode())
+        upload = threading.Thread(
+            target=_upload_program, args=(folder, store), name="flowyarn-dead-letters", daemon=True
+        )
+        self._uploads[graph.job_id] = upload
+        upload.start()
+
+    def _folder(self, graph: JobGraph) -> Path:
+        """The job's folder, with its program."""
+        folder = failed_calls_folder() / graph.job_id
+        if not folder.exists():
+            _make_room(folder.parent)
+            self._write_program(folder, graph)
+        os.utime(folder)
+        return folder
+
+    @staticmethod
+    def _add_failure(folder: Path, text: str) -> None:
+        numbers = _numbers(folder)
+        _write(folder / "calls" / str(max(numbers, default=0) + 1), text.encode())
+        for number in numbers[: 1 - CALLS_MAX or None]:
+            (folder / "calls" / str(number)).unlink(missing_ok=True)
+        logger.info("a failed call is kept folder=%s", folder)
+
+    def _write_program(self, folder: Path, graph: JobGraph) -> None:
+        partial = folder.with_suffix(".partial")
+        shutil.rmtree(partial, ignore_errors=True)
+        for name in ("calls", "blobs"):
+            (partial / name).mkdir(mode=0o700, parents=True)
+        _write(partial / "job_graph", graph.SerializeToString())
+        for digest in graph.blobs:
+            blob = self._blob(digest)
+            if blob is not None and len(blob) <= BLOB_BYTES_MAX:
+                _write(partial / "blobs" / digest, blob)
+        partial.rename(folder)
+
+
+def archive_of(job_id: str) -> bytes | None:
+    """Return a job's failed calls, dead-letter records and program as a zip archive. Blocks.
+
+    Returns:
+        None if no function of the job has failed.
+    """
+    folder = failed_calls_folder(make=False) / job_id
+    if not folder.exists():
+        return None
+    link = folder / _DEAD_LETTERS
+    archive = _zipped(folder)
+    return (
+        with_dead_letters(archive, DeadLetterStore(link.read_text())) if link.exists() else archive
+    )
+
+
+def with_dead_letters(archive: bytes | None, store: DeadLetterStore) -> bytes:
+    """Return a zip archive with the records of a store added under `put-aside/`. Blocks."""
+    buffer = io.BytesIO(archive or b"")
+    with zipfile.ZipFile(buffer, "a", zipfile.ZIP_DEFLATED, compresslevel=1) as files:
+        for name, call in store.records():
+            files.writestr(f"put-aside/{name}", call)
+    return buffer.getvalue()
+
+
+def _zipped(folder: Path) -> bytes:
+    buffer = io.BytesIO()
+    with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
+        for path in sorted(folder.rglob("[!.]*")):
+            with suppress(FileNotFoundError):  # a newer failed call has replaced the file
+                if path.is_file():
+                    archive.write(path, path.relative_to(folder).as_posix())
+    return buffer.getvalue()
+
+
+def _upload_program(folder: Path, store: DeadLetterStore) -> None:
+    try:
+        store.write_program(_zipped(folder))
+    except (OSError, FlowyarnError) as error:
+        # The records are safe, and `flow debug` accepts the program as an argument.
+        logger.warning("Cannot store the program with the dead-letter records: %s", error)
+
+
+def keep_beside_checkpoints(job_id: str, folder: str) -> None:
+    """Leave `archive_of` a job that has ended with its checkpoints, if there are both (blocks).
+
+    Raises:
+        FlowyarnError: it cannot be written.
+    """
+    files, path = files_of(folder), join(folder, *BESIDE_CHECKPOINTS)
+    with reading(job_id):
+        archive = archive_of(job_id)
+    if archive is not None and files.names(folder) and not files.exists(path):
+        files.make_folders(join(folder, BESIDE_CHECKPOINTS[0]), PRIVATE)
+        files.create(path, archive)
+
+
+def _parallelism(graph: JobGraph, operator_id: str) -> int:
+    """How many subtasks an operator has now."""
+    for vertex in graph.vertices:
+        if any(one.id == operator_id for one in vertex.operators):
+            return vertex.parallelism
+    return 1
+
+
+def _numbers(folder: Path) -> list[int]:
+    names = [path.name for path in (folder / "calls").iterdir()]
+    return sorted(int(name) for name in names if re.fullmatch("[0-9]+", name))
+
+
+def _make_room(folder: Path) -> None:
+    """Remove the oldest jobs, but for JOBS_MAX - 1 and those with dead-letter records."""
+    jobs = [path for path in folder.iterdir() if not (path / _DEAD_LETTERS).exists()]
+    jobs.sort(key=lambda path: path.stat().st_mtime)
+    for path in jobs[: 1 - JOBS_MAX]:
+        shutil.rmtree(path, ignore_errors=True)
+
+
+def _write(path: Path, data: bytes) -> None:
+    """Write a file that only its owner can read, at once or not at all."""
+    partial = path.with_name(f".{path.name}")
+    with open(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+        file.write(data)
+    partial.replace(path)

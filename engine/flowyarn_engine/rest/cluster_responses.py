@@ -1,0 +1,127 @@
+"""Flink's JSON for the cluster and its processes: views in, plain JSON out."""
+
+from __future__ import annotations
+
+import platform
+import sys
+from typing import Any
+
+from flowyarn_engine.jobmanager.monitoring.views import ClusterView, TaskManagerView
+from flowyarn_engine.rpc import control_pb2 as pb
+
+Json = dict[str, Any]
+
+
+def overview(cluster: ClusterView, version: str) -> Json:
+    """GET /overview."""
+    return {
+        "taskmanagers": cluster.task_managers,
+        "slots-total": cluster.slots_total,
+        "slots-available": cluster.slots_available,
+        "jobs-running": cluster.jobs_running,
+        "jobs-finished": cluster.jobs_finished,
+        "jobs-cancelled": cluster.jobs_cancelled,
+        "jobs-failed": cluster.jobs_failed,
+        "flink-version": version,
+        "flink-commit": "flowyarn",
+    }
+
+
+def environment() -> Json:
+    """GET /jobmanager/environment: this Python in the place of a JVM."""
+    return {
+        "jvm": {
+            "version": f"{platform.python_implementation()} {platform.python_version()}",
+            "arch": platform.machine(),
+            "options": [f"-X {name}={value}" for name, value in sys._xoptions.items()],
+        },
+        "classpath": [path for path in sys.path if path],
+    }
+
+
+def thread_dump(infos: list[dict[str, str]]) -> Json:
+    """GET .../thread-dump: what the threads of a process are at."""
+    return {"threadInfos": infos}
+
+
+def log_list(chunk: pb.LogChunk) -> Json:
+    """GET .../logs: the files of a log folder."""
+    files = zip(chunk.names, chunk.sizes, chunk.mtimes_ms, strict=True)
+    return {"logs": [{"name": name, "size": size, "mtime": mtime} for name, size, mtime in files]}
+
+
+def task_manager(one: TaskManagerView) -> Json:
+    """One entry of GET /taskmanagers, and the most of GET /taskmanagers/:id."""
+    return {
+        "id": one.id,
+        "path": f"grpc://{one.host}/{one.id}",
+        "dataPort": one.data_port,
+        "jmxPort": -1,
+        "timeSinceLastHeartbeat": one.last_heartbeat_ms,
+        "slotsNumber": one.slots,
+        "freeSlots": one.free_slots,
+        "totalResource": _resource(one, one.slots),
+        "freeResource": _resource(one, one.free_slots),
+        "hardware": {
+            "cpuCores": one.cpu_cores,
+            "physicalMemory": one.memory_bytes,
+            "freeMemory": max(one.memory_bytes - one.resident_bytes, 0),
+            "managedMemory": 0,
+        },
+        "memoryConfiguration": {
+            "frameworkHeap": 0,
+            "taskHeap": one.memory_bytes,
+            "frameworkOffHeap": 0,
+            "taskOffHeap": 0,
+            "networkMemory": 0,
+            "managedMemory": 0,
+            "jvmMetaspace": 0,
+            "jvmOverhead": 0,
+            "totalFlinkMemory": one.memory_bytes,
+            "totalProcessMemory": one.memory_bytes,
+        },
+    }
+
+
+def _resource(one: TaskManagerView, slots: int) -> Json:
+    """What belongs to so many of its slots: memory, in MiB, is divided evenly."""
+    return {
+        "cpuCores": float(slots),
+        "taskHeapMemory": one.memory_bytes // max(one.slots, 1) * slots >> 20,
+        "taskOffHeapMemory": 0,
+        "managedMemory": 0,
+        "networkMemory": 0,
+        "extendedResources": {},
+    }
+
+
+def task_manager_details(one: TaskManagerView) -> Json:
+    """GET /taskmanagers/:taskmanagerid."""
+    allocated = [
+        {"jobId": job, "resource": _resource(one, 1), "pid": pid}
+        for job, pid in zip(one.jobs, one.slot_pids, strict=True)
+    ]
+    metrics = {
+        "heapUsed": one.resident_bytes,
+        "heapCommitted": one.resident_bytes,
+        "heapMax": one.memory_bytes,
+        "nonHeapUsed": 0,
+        "nonHeapCommitted": 0,
+        "nonHeapMax": 0,
+        "directCount": 0,
+        "directUsed": 0,
+        "directMax": 0,
+        "mappedCount": 0,
+        "mappedUsed": 0,
+        "mappedMax": 0,
+        "memorySegmentsAvailable": 0,
+        "memorySegmentsTotal": 0,
+        "nettyShuffleMemorySegmentsAvailable": 0,
+        "nettyShuffleMemorySegmentsUsed": 0,
+        "nettyShuffleMemorySegmentsTotal": 0,
+        "nettyShuffleMemoryAvailable": 0,
+        "nettyShuffleMemoryUsed": 0,
+        "nettyShuffleMemoryTotal": 0,
+        "garbageCollectors": [],
+    }
+    return {**task_manager(one), "allocatedSlots": allocated, "metrics": metrics}

@@ -1,0 +1,1 @@
+"""Logs, standard output, thread dumps and profiles of tasks."""

@@ -1,0 +1,36 @@
+"""Attribution of source files to the user, to a library, or to flowyarn."""
+
+from __future__ import annotations
+
+import os
+import re
+import sysconfig
+from functools import cache
+from typing import Final
+
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.taskmanager.failures.error_report import OURS
+
+#: The directory of a library. On YARN the standard library is a zip of byte code, which has the
+#: file names of the client's machine.
+_LIBRARY: Final = re.compile(
+    r".*/(site|dist)-packages/|.*/lib(64)?/python3(\.\d+|\d+\.zip)/|"
+    + re.escape(sysconfig.get_path("stdlib") + os.sep)
+)
+
+
+@cache
+def owner_of(file: str) -> pb.CodeOwner:
+    """Return who owns the functions in a file."""
+    if file.startswith(OURS):
+        return pb.FLOWYARN
+    return pb.LIBRARY if file.startswith("<frozen") or _LIBRARY.match(file) else pb.USER
+
+
+def display_name(file: str) -> str:
+    """Return the base name of a user's file, and the path within its package for other files."""
+    for directory in OURS:
+        if file.startswith(directory):
+            return os.path.relpath(file, os.path.dirname(directory[:-1]))
+    library = _LIBRARY.match(file)
+    return file[library.end() :] if library else os.path.basename(file)

@@ -1,0 +1,62 @@
+"""A TaskManager's log files, as they are asked for from afar: names, sizes, parts of them."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Final
+
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.taskmanager.diagnostics.thread_dump import thread_infos
+
+#: The largest part of a log file in one answer.
+CHUNK_BYTES_MAX: Final = 1 << 20
+#: Files that YARN leaves among a container's logs but that are no logs: its environment, and a list
+#: of its files.
+NO_LOGS: Final = {"launch_container.sh", "directory.info"}
+
+
+def answer_log_request(request: pb.LogRequest, log_dir: str) -> pb.LogChunk:
+    """What is asked for. Nothing outside of the log folder is ever read.
+
+    A file that cannot be read (another user's, rotated away meanwhile, a name that no file can
+    have) is missing.
+    """
+    try:
+        return _answer(request, log_dir)
+    except (OSError, ValueError):
+        return pb.LogChunk(request_id=request.request_id, missing=not request.list)
+
+
+def _answer(request: pb.LogRequest, log_dir: str) -> pb.LogChunk:
+    chunk = pb.LogChunk(request_id=request.request_id)
+    if request.threads:
+        chunk.data = json.dumps(thread_infos()).encode()
+        return chunk
+    folder = Path(log_dir) if log_dir else None
+    if folder is None or not folder.is_dir():
+        chunk.missing = not request.list
+        return chunk
+    if request.list:
+        for path in sorted(folder.iterdir()):
+            if path.is_file() and not path.is_symlink() and path.name not in NO_LOGS:
+                status = path.stat()
+                chunk.names.append(path.name)
+                chunk.sizes.append(status.st_size)
+                chunk.mtimes_ms.append(status.st_mtime_ns // 1_000_000)
+        return chunk
+    path = folder / Path(request.name).name
+    outside = path.name != request.name or path.name in NO_LOGS
+    if outside or path.is_symlink() or not path.is_file():
+        chunk.missing = True
+        return chunk
+    status = path.stat()
+    chunk.total = status.st_size
+    chunk.mtimes_ms.append(status.st_mtime_ns // 1_000_000)
+    # A negative offset counts from the end of the file.
+    start = request.offset if request.offset >= 0 else max(0, chunk.total + request.offset)
+    length = request.length if 0 < request.length < CHUNK_BYTES_MAX else CHUNK_BYTES_MAX
+    with path.open("rb") as file:
+        file.seek(start)
+        chunk.data = file.read(length)
+    return chunk

@@ -1,0 +1,1 @@
+"""Failures in user code: error reports, captured calls and dead letters."""

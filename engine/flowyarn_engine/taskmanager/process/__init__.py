@@ -1,0 +1,1 @@
+"""Slot processes: their start, Python environment and memory."""

@@ -1,0 +1,324 @@
+"""The TaskManager's end of a zygote: start it, have slots forked, hear at once when one ends."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import weakref
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+import flowyarn
+import flowyarn_engine
+from flowyarn.errors import ClusterError
+from flowyarn_engine.rpc.versions import PYTHON_VERSION
+from flowyarn_engine.taskmanager.process import allocator
+
+_PACKET_BYTES_MAX: Final = 65_536
+#: How long a zygote may take to end after its socket was closed, before it is killed (s).
+_END_GRACE_S: Final = 2.0
+
+#: Called when a forked process ended, with the status that os.waitpid gives.
+OnExit = Callable[[int], None]
+
+
+class ZygoteClient:
+    """One zygote. Everything belongs to one asyncio loop; to another one after `rest` and `resume`.
+
+    Args:
+        python: the interpreter that it, and every slot forked from it, runs.
+
+    Attributes:
+        pid: the zygote's; 0 before it was started.
+        inherited: for `kept_zygote`: what the process began with.
+    """
+
+    def __init__(self, python: str = sys.executable) -> None:
+        self.python = python
+        self.pid = 0
+        self._process: subprocess.Popen[bytes] | None = None
+        self._connection: socket.socket | None = None
+        self._requests: dict[int, asyncio.Future[int]] = {}
+        self._on_exit: dict[int, OnExit] = {}
+        self._exited_early: dict[int, int] = {}
+        self._next_request = 0
+        self._trouble = ""
+        self.inherited: tuple[object, ...] = ()
+        clients.add(self)
+
+    @property
+    def alive(self) -> bool:
+        """Whether it was started and its socket is open."""
+        return self._connection is not None
+
+    def start(self) -> None:
+        """Start the process; requests may be made at once.
+
+        Raises:
+            ClusterError: the interpreter cannot be started.
+        """
+        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        command = [self.python, "-P", "-m", "flowyarn_engine.taskmanager.process.zygote"]
+        libraries = [] if self.python == sys.executable else _library_folders()
+        try:
+            self._process = subprocess.Popen(
+                [*command, str(theirs.fileno()), PYTHON_VERSION, *libraries],
+                pass_fds=[theirs.fileno()],
+                stdin=subprocess.DEVNULL,
+                env=child_environment(),
+                start_new_session=True,
+            )
+        except OSError as error:
+            ours.close()
+            raise ClusterError(
+                f"slots cannot run with {self.python}",
+                detail=error.strerror,
+                hint="python.executable (-pyexec) must exist on every node",
+            ) from error
+        finally:
+            theirs.close()
+        self.pid = self._process.pid
+        ours.setblocking(False)
+        self._connection = ours
+        asyncio.get_running_loop().add_reader(ours, self._read)
+
+    async def fork(self, kind: str, descriptors: Sequence[int], on_exit: OnExit) -> int:
+        """Fork a process that gets these descriptors; its pid.
+
+        Args:
+            kind: the module whose `main` it runs, with the control socket.
+            descriptors: control socket, standard output, standard error; the caller closes its own.
+            on_exit: called once, when the process has ended.
+
+        Raises:
+            ClusterError: the zygote is gone, or the system has no room for another process.
+        """
+        if self._connection is None:
+            raise self._gone()
+        self._next_request += 1
+        number = self._next_request
+        reply: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self._requests[number] = reply
+        message = json.dumps({"fork": number, "kind": kind}).encode()
+        try:
+            socket.send_fds(self._connection, [message], list(descriptors))
+        except OSError as error:
+            self._lost()
+            raise self._gone() from error
+        pid = await reply
+        if pid in self._exited_early:
+            on_exit(self._exited_early.pop(pid))
+        else:
+            self._on_exit[pid] = on_exit
+        return pid
+
+    def kill(self, pid: int) -> None:
+        """Kill a forked process, and all that it has started, at once."""
+        if self._connection is not None:
+            try:
+                self._connection.send(json.dumps({"kill": pid}).encode())
+            except OSError:
+                self._lost()
+
+    def remove_at_end(self, folder: Path) -> None:
+        """Let the zygote remove a folder when this process is gone, however it ended."""
+        if self._connection is not None:
+            self._connection.send(json.dumps({"remove": str(folder)}).encode())
+
+    def rest(self) -> bool:
+        """Leave the loop until `resume`; False where it is gone, or has processes left.
+
+        The zygote is no child of this process any more then: whoever looks for what a job has left
+        behind finds nothing. It still ends with this process.
+        """
+        if self._connection is None or self._requests or self._on_exit:
+            return False
+        if self._process is not None:
+            self._connection.settimeout(_END_GRACE_S)
+            try:
+                self._connection.send(json.dumps({"rest": True}).encode())
+                self.pid = json.loads(self._connection.recv(_PACKET_BYTES_MAX))["rests"]
+            except (OSError, ValueError):
+                # The zygote is gone: this sends an empty packet, which means the end.
+                return False
+            self._connection.setblocking(False)
+            self._process.wait()
+            self._process = None
+        asyncio.get_running_loop().remove_reader(self._connection)
+        return True
+
+    def resume(self) -> bool:
+        """Belong to the running loop from now on; False where the zygote has ended meanwhile."""
+        assert self._connection is not None, "only what rests can resume"
+        try:
+            self._connection.recv(1, socket.MSG_PEEK)
+            # A zygote sends nothing unasked, so readable data can only be the end of the socket.
+            return False
+        except BlockingIOError:
+            pass
+        except OSError:
+            return False
+        asyncio.get_running_loop().add_reader(self._connection, self._read)
+        return True
+
+    def end(self) -> None:
+        """End a zygote that rests, and wait for it."""
+        connection, self._connection = self._connection, None
+        assert connection is not None, "it was ended before"
+        _hang_up(connection)
+        connection.close()
+
+    async def close(self) -> None:
+        """End the zygote and all its slots."""
+        process = self._process
+        # A zygote that was kept between jobs is no child of this process any more.
+        if process is None and self._connection is not None:
+            asyncio.get_running_loop().remove_reader(self._connection)
+            _hang_up(self._connection)
+        self._lost()
+        if process is None:
+            return
+        deadline = asyncio.get_running_loop().time() + _END_GRACE_S
+        while process.poll() is None:
+            if asyncio.get_running_loop().time() > deadline:
+                process.kill()
+            await asyncio.sleep(0.002)
+
+    def _read(self) -> None:
+        assert self._connection is not None, "reading from a closed zygote"
+        while self._connection is not None:
+            try:
+                data = self._connection.recv(_PACKET_BYTES_MAX)
+            except BlockingIOError:
+                return
+            except OSError:
+                data = b""
+            if not data:
+                self._lost()
+                return
+            message = json.loads(data)
+            if "trouble" in message:
+                self._trouble = message["trouble"]
+                self._lost()
+                return
+            if "refused" in message:
+                reply = self._requests.pop(message["refused"])
+                if not reply.done():
+                    reply.set_exception(_cannot_fork(message["reason"]))
+                continue
+            if "forked" in message:
+                reply = self._requests.pop(message["forked"])
+                if not reply.done():
+                    reply.set_result(message["pid"])
+                continue
+            on_exit = self._on_exit.pop(message["exited"], None)
+            if on_exit is not None:
+                on_exit(message["status"])
+            else:
+                self._exited_early[message["exited"]] = message["status"]
+
+    def _lost(self) -> None:
+        """The socket is of no more use: the zygote kills its slots, and whoever waits is told."""
+        connection, self._connection = self._connection, None
+        if connection is None:
+            return
+        asyncio.get_running_loop().remove_reader(connection)
+        connection.close()
+        for reply in self._requests.values():
+            if not reply.done():
+                reply.set_exception(self._gone())
+        self._requests.clear()
+        waiting, self._on_exit = self._on_exit, {}
+        for pid, on_exit in waiting.items():
+            with suppress(ProcessLookupError, PermissionError):
+                # Slots die with a killed zygote, but the processes that they have started do not.
+                os.killpg(pid, signal.SIGKILL)
+            on_exit(int(signal.SIGKILL))
+
+    def _gone(self) -> ClusterError:
+        if self._trouble:
+            return ClusterError(
+                f"slots cannot run with {self.python}",
+                detail=self._trouble,
+                hint="the job's interpreter (-pyexec) must be of the cluster's minor version",
+            )
+        return ClusterError(
+            "the process that slots are forked from is gone",
+            detail=f"interpreter: {self.python}",
+            hint="it needs what flowyarn needs (`pip install flowyarn`); standard error says more",
+        )
+
+
+#: All clients of this process. A forked child must close their sockets: otherwise zygotes would not
+#: notice the end of this process.
+clients: weakref.WeakSet[ZygoteClient] = weakref.WeakSet()
+
+
+def _let_go() -> None:
+    for client in list(clients):
+        connection, client._connection = client._connection, None
+        if connection is not None:
+            connection.close()
+
+
+os.register_at_fork(after_in_child=_let_go)
+
+
+def _hang_up(connection: socket.socket) -> None:
+    """Have a zygote end, and wait for it: its end of the socket closes with the process."""
+    with suppress(OSError):
+        connection.settimeout(_END_GRACE_S)
+        connection.shutdown(socket.SHUT_WR)
+        while connection.recv(_PACKET_BYTES_MAX):
+            pass
+
+
+def _cannot_fork(reason: str) -> ClusterError:
+    return ClusterError(
+        "no process can be started for a slot",
+        detail=reason,
+        hint="the machine needs more memory, or higher limits of processes and open files (ulimit)",
+    )
+
+
+def describe_exit(status: int) -> str:
+    """How a process ended, for a person: "killed by SIGKILL", "exit code 1"."""
+    if os.WIFSIGNALED(status):
+        number = os.WTERMSIG(status)
+        try:
+            return f"killed by {signal.Signals(number).name}"
+        except ValueError:
+            return f"killed by signal {number}"
+    return f"exit code {os.waitstatus_to_exitcode(status)}"
+
+
+def _library_folders() -> list[str]:
+    """Where this interpreter's packages are, for one that may lack some of them."""
+    return [folder for folder in sys.path if folder.endswith(("site-packages", "dist-packages"))]
+
+
+def child_environment() -> dict[str, str]:
+    """This process's, with the engine's own folders first: a job never brings its own engine."""
+    roots = []
+    # `flowyarn.__file__` is None in a program that lies beside a checkout of that name.
+    for module in (flowyarn.errors, flowyarn_engine):
+        root = str(Path(module.__file__ or "").resolve().parent.parent)
+        if root not in roots:
+            roots.append(root)
+    given = os.environ.get("PYTHONPATH", "")
+    environment = {
+        **os.environ,
+        "PYTHONPATH": os.pathsep.join([*roots, *([given] if given else [])]),
+    }
+    # `hash()` of strings must agree between slots, since users partition by it.
+    environment.setdefault("PYTHONHASHSEED", "0")
+    # A slot is worth one core, so numpy must not start a thread for each core of the machine.
+    environment.setdefault("OPENBLAS_NUM_THREADS", "1")
+    return {**allocator.variables(), **environment}

@@ -1,0 +1,1 @@
+"""Writing and restoring a task's state snapshots."""

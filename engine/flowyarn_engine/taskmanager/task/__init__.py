@@ -1,0 +1,1 @@
+"""Task execution: the event loop that feeds one operator chain."""

@@ -1,0 +1,136 @@
+"""A subtask of a job that is only tried out: its functions are watched, and it notes its costs.
+
+It works the same way in the process of `flow rehearse` and in a slot of a cluster.
+"""
+
+from __future__ import annotations
+
+import os
+import resource
+import socket
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import cache
+from typing import Any
+
+import msgspec
+
+from flowyarn.io.filesystems import create_anew, join, write_all
+from flowyarn.records.batch import MAX_WATERMARK
+from flowyarn.system.read_only import blocked_effects, enter_read_only_mode
+from flowyarn_engine.graph.job_graph_pb2 import JobVertex
+from flowyarn_engine.graph.rehearsal import NOTES_SUFFIX, REHEARSAL_VARIABLE, Notes, Rehearsed
+from flowyarn_engine.operators.chain import Chain, ContextFactory, PartitionBinding
+from flowyarn_engine.operators.functions.function_operator import FunctionOperator
+from flowyarn_engine.operators.operator import CheckpointRequest, Operator, TaskInfo
+from flowyarn_engine.taskmanager.task.context import TaskOperatorContext
+
+
+class _Process:
+    """The CPU accounting that the subtasks of a process share.
+
+    Attributes:
+        ignored_s: The CPU time of start-up and measurement, which is not a cost of the job.
+    """
+
+    def __init__(self) -> None:
+        self.ignored_s = time.process_time()
+
+
+_process = cache(_Process)
+
+
+def prepare_process(settings: str) -> None:
+    """Enter read-only mode before any user code is loaded. `settings` is a `Rehearsed` as JSON."""
+    os.environ[REHEARSAL_VARIABLE] = "1"
+    enter_read_only_mode(msgspec.json.decode(settings, type=Rehearsed).allowed)
+
+
+class RehearsedContext(TaskOperatorContext):
+    """Counts the records that are put aside.
+
+    The JobManager does not hear of them: to keep them it would drop those of real jobs.
+
+    Attributes:
+        errors: how many there were, by the class of the error.
+    """
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.errors: Counter[str] = Counter()
+
+    def put_aside(self, operator: Operator[Any], checkpoint_id: int, error: Exception) -> bool:
+        """See OperatorContext."""
+        if self.errors.total() >= self._services.put_aside_max:
+            return False
+        self.errors[f"{type(error).__name__} in {self.operator_name}"] += 1
+        return True
+
+
+class RehearsedChain(Chain):
+    """A chain that leaves `Notes` when it is closed.
+
+    Args:
+        said: a `Rehearsed`, as JSON.
+        task: which subtask it is.
+        vertex, load_blob, make_context, partitions: see Chain. Contexts are RehearsedContexts.
+    """
+
+    def __init__(
+        self,
+        said: str,
+        task: TaskInfo,
+        vertex: JobVertex,
+        load_blob: Callable[[str], bytes],
+        make_context: ContextFactory,
+        partitions: Sequence[PartitionBinding],
+    ) -> None:
+        rehearsed = msgspec.json.decode(said, type=Rehearsed)
+        self._process = _process()
+        self._path = join(rehearsed.folder, f"{vertex.id}-{task.subtask_index}{NOTES_SUFFIX}")
+        self._state_bytes: int | None = None
+        super().__init__(vertex, load_blob, make_context, partitions)
+
+    def process_watermark(self, timestamp_ms: int) -> None:
+        if timestamp_ms == MAX_WATERMARK:
+            self._measure_state()
+        super().process_watermark(timestamp_ms)
+
+    def finish(self) -> bool:
+        self._measure_state()
+        return super().finish()
+
+    def _measure_state(self) -> None:
+        """Note how large a savepoint would be, before the end of time fires and clears windows."""
+        if self._state_bytes is not None:
+            return
+        self._state_bytes, began_s = 0, time.thread_time()
+        for operator in self.operators.values():
+            if isinstance(operator, FunctionOperator) and not operator.context.batch:
+                pieces = operator.snapshot(CheckpointRequest(1, operator.context.clock.now_ms()))
+                self._state_bytes += sum(len(piece.data) for piece in pieces)
+                operator.notify_checkpoint(1, completed=False)
+        self._process.ignored_s += time.thread_time() - began_s
+
+    def close(self) -> None:
+        try:
+            super().close()
+        finally:
+            self._write_notes()
+
+    def _write_notes(self) -> None:
+        errors: Counter[str] = Counter()
+        for operator in self.operators.values():
+            assert isinstance(operator.context, RehearsedContext), "the factory makes both"
+            errors += operator.context.errors
+        notes = Notes(
+            process=f"{socket.gethostname()}:{os.getpid()}",
+            cpu_s=time.process_time() - self._process.ignored_s,
+            memory_bytes=resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024,
+            state_bytes=self._state_bytes or 0,
+            errors=dict(errors),
+            refused=blocked_effects(),
+        )
+        with create_anew(self._path) as file:
+            write_all(file, msgspec.json.encode(notes))

@@ -1,0 +1,180 @@
+"""From a TaskDeployment to a Task: blobs opened, channels connected, operators set up."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
+from functools import partial
+from typing import TYPE_CHECKING, Final, Protocol
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.config import options
+from flowyarn.datastream.operator_specs import OperatorBlob
+from flowyarn.datastream.transformations import PartitionerSpec
+from flowyarn.system import cloudpickle_io
+from flowyarn.system.clock import Clock
+from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
+from flowyarn_engine.graph.job_graph_pb2 import JobEdge, OperatorDescriptor
+from flowyarn_engine.graph.rehearsal import REHEARSED
+from flowyarn_engine.network.elements import InputGate, ResultPartition
+from flowyarn_engine.operators.chain import Chain, PartitionBinding
+from flowyarn_engine.operators.operator import OperatorContext, TaskInfo
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.taskmanager.task.batch_size import BatchSize
+from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
+from flowyarn_engine.taskmanager.task.context import SlotServices, TaskMailbox, TaskOperatorContext
+from flowyarn_engine.taskmanager.task.single_record_budget import Caution
+from flowyarn_engine.taskmanager.task.task import Task
+
+if TYPE_CHECKING:
+    from flowyarn_engine.taskmanager.task.task_metrics import TaskMetricsReporter
+
+#: How often a slot reports its metrics (ms); the web page asks every few seconds.
+METRICS_INTERVAL_MS: Final = 500
+
+
+class Channels(Protocol):
+    """What the task needs of the slot's DataPlane."""
+
+    def locate(self, message: pb.SlotAddresses) -> None:
+        """Take note of where other slots are, from which subtasks are to read. From any thread."""
+        ...
+
+    def input_gate(self, deployment: pb.TaskDeployment) -> InputGate:
+        """The joined input channels of the subtask."""
+        ...
+
+    def result_partitions(
+        self,
+        deployment: pb.TaskDeployment,
+        specs: Mapping[int, PartitionerSpec],
+        user_code: AbstractContextManager[None],
+    ) -> Sequence[ResultPartition]:
+        """One partition for each of `deployment.partitions`, in that order.
+
+        `specs`: the partitioners of edges that have a blob, by edge index.
+        `user_code` is entered where a partitioner calls functions of the user's.
+        """
+        ...
+
+
+def task_info(job: pb.JobInformation, deployment: pb.TaskDeployment) -> TaskInfo:
+    """Which subtask a deployment describes."""
+    vertex, attempt = deployment.vertex, deployment.attempt
+    restored = TaskRestore.FromString(deployment.restore) if deployment.restore else None
+    timed = restored if restored is not None and restored.HasField("watermark") else None
+    return TaskInfo(
+        job_id=job.job_id,
+        job_name=job.name,
+        vertex_id=vertex.id,
+        vertex_name=vertex.name,
+        subtask_index=attempt.subtask_index,
+        parallelism=vertex.parallelism,
+        max_parallelism=vertex.max_parallelism,
+        attempt_number=attempt.attempt_number,
+        attempt_id=attempt.id,
+        has_run=attempt.has_run,
+        function_failed=attempt.function_failed,
+        checkpointed=deployment.HasField("checkpointing")
+        and not deployment.checkpointing.on_demand,
+        restored_checkpoint_id=None if restored is None else restored.checkpoint_id,
+        restored_watermark=None if timed is None else timed.watermark,
+    )
+
+
+class TaskFactory:
+    """Makes the tasks of one slot.
+
+    Args:
+        job: what all tasks share.
+        load_blob: gives a blob of the job by its digest.
+        channels: the slot's data plane.
+        cached_files: name -> local path.
+        clock: the time.
+        work_dir: the slot's own folder; "" where it has none.
+        job_dir: a folder that all slots of the job have here; "" where there is one slot.
+    """
+
+    metrics_interval_ms = METRICS_INTERVAL_MS
+
+    def __init__(
+        self,
+        job: pb.JobInformation,
+        load_blob: Callable[[str], bytes],
+        channels: Channels,
+        cached_files: Mapping[str, str],
+        clock: Clock,
+        work_dir: str = "",
+        job_dir: str = "",
+    ) -> None:
+        self.job = job
+        self.job_dir = job_dir
+        self.work_dir = work_dir
+        self.configuration = dict(job.configuration)
+        if rehearsal := self.configuration.get(REHEARSED):
+            from flowyarn_engine.taskmanager.task.rehearsal import prepare_process
+
+            prepare_process(rehearsal)
+        self.batch = job.batch
+        options_of_job = Configuration(self.configuration)
+        self.time_slice_ms = options_of_job.get(options.TIME_SLICE).to_seconds() * 1000
+        self.keeps_failed_calls = options_of_job.get(options.KEEP_FAILED_CALLS)
+        self._rows_max = options_of_job.get(options.SUB_BATCH_ROWS)
+        self.cached_files = cached_files
+        self._load_blob = load_blob
+        self.channels = channels
+        self._clock = clock
+
+    def create(
+        self,
+        deployment: pb.TaskDeployment,
+        info: TaskInfo,
+        services: SlotServices,
+        mailbox: TaskMailbox,
+        metrics: TaskMetricsReporter,
+        guard: CancellationGuard,
+        wake: Callable[[], None],
+    ) -> Task:
+        """The task, connected and set up, not yet open.
+
+        Raises:
+            Exception: whatever the user's modules raise when they are imported by unpickling.
+        """
+        edges = {edge.index: edge for edge in deployment.edges}
+        specs = self._specs(edges)
+        partitions = self.channels.result_partitions(deployment, specs, guard)
+        gate = self.channels.input_gate(deployment) if deployment.gates else None
+        bindings: list[PartitionBinding] = []
+        for description, partition in zip(deployment.partitions, partitions, strict=True):
+            edge = edges[description.edge]
+            bindings.append((edge.source_operator, edge.source_tag, partition))
+
+        context_class: type[TaskOperatorContext] = TaskOperatorContext
+        make_chain: Callable[..., Chain] = Chain
+        if said := self.configuration.get(REHEARSED):
+            from flowyarn_engine.taskmanager.task.rehearsal import RehearsedChain, RehearsedContext
+
+            context_class, make_chain = RehearsedContext, partial(RehearsedChain, said, info)
+
+        def make_context(descriptor: OperatorDescriptor, blob: OperatorBlob) -> OperatorContext:
+            group = metrics.operator_group(descriptor.name)
+            return context_class(
+                services, info, descriptor.id, descriptor.name, blob, mailbox, group, guard
+            )
+
+        chain = make_chain(deployment.vertex, self._load_blob, make_context, bindings)
+        for partition in partitions:
+            partition.on_available(wake)
+        if gate is not None:
+            gate.on_available(wake)
+        size = BatchSize(self._rows_max, self.time_slice_ms / 2000)
+        restore = TaskRestore.FromString(deployment.restore) if deployment.restore else None
+        caution = Caution.about(chain.operators.values(), self.batch)
+        return Task(info, chain, gate, partitions, guard, self._clock, size, restore, caution)
+
+    def _specs(self, edges: Mapping[int, JobEdge]) -> dict[int, PartitionerSpec]:
+        return {
+            index: cloudpickle_io.loads(self._load_blob(edge.partitioner_blob))
+            for index, edge in edges.items()
+            if edge.partitioner_blob
+        }

@@ -1,0 +1,581 @@
+"""The loop that runs the subtasks of one pipeline cooperatively, on one thread.
+
+The loop takes mail, lets each task work for a slice, fires timers, and when nobody has anything to
+do sends what is buffered and sleeps. Control messages come in by `deliver`, from any thread; what
+the loop has to say leaves by the `send` it was given. `slot.py` says which task runs in which loop.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from math import inf
+from typing import Final
+
+from msgspec import Struct, field
+
+from flowyarn.errors import TaskCancelled
+from flowyarn.system.clock import Clock
+from flowyarn_engine.network.elements import Barrier
+from flowyarn_engine.operators.current_task import current
+from flowyarn_engine.operators.operator import TaskInfo
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.taskmanager.failures.error_report import failure_of
+from flowyarn_engine.taskmanager.snapshot.state_reader import stored_files
+from flowyarn_engine.taskmanager.snapshot.task_checkpoints import TaskCheckpoints
+from flowyarn_engine.taskmanager.snapshot.write_budget import WritingTime
+from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard, ThreadGuard
+from flowyarn_engine.taskmanager.task.context import SlotServices, TaskMailbox
+from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox
+from flowyarn_engine.taskmanager.task.task import Outcome, Task
+from flowyarn_engine.taskmanager.task.task_factory import TaskFactory, task_info
+from flowyarn_engine.taskmanager.task.task_metrics import TaskMetricsReporter
+from flowyarn_engine.taskmanager.task.timers import TimerQueue
+
+logger = logging.getLogger(__name__)
+
+#: How long a task may work while others of the slot wait (ms), unless `task.time-slice` is less. It
+#: is short, so that the next task finds its batch still in the processor's cache.
+TURN_MS_MAX: Final = 2.0
+
+#: A slice that took longer (ms) had a function in it that waits, and will again as a rule: before
+#: the next one, all tasks of the loop send what would fall due meanwhile.
+WAITS_MS: Final = 20.0
+
+#: For so long (ms) a cautious task waits until those behind it have taken what it gave.
+TAKEN_MS_MAX: Final = 2.0
+
+#: Sources and sinks: to call their functions again would read and write for a second time.
+_AT_THE_ENDS: Final = ("flowyarn_engine.operators.sources.", "flowyarn_engine.operators.sinks.")
+
+#: So much of a job's id tells it from others.
+SHOWN_ID_DIGITS: Final = 8
+
+
+class _Entry(Struct):
+    """A task as the slot keeps it."""
+
+    info: TaskInfo
+    attempt: pb.ExecutionAttempt
+    guard: CancellationGuard
+    metrics: TaskMetricsReporter
+    state: pb.ExecutionState = pb.CREATED
+    task: Task | None = None
+    checkpoints: TaskCheckpoints | None = None
+    #: Events and mail for operators that are busy or not open yet.
+    waiting: list[Callable[[], None]] = field(default_factory=list)
+    #: Events that coordinators sent after their cut for a checkpoint; they wait for the task's own
+    #: cut.
+    held_back: list[pb.OperatorEvent] = field(default_factory=list)
+    #: How long its last slice took.
+    slice_ms: float = 0.0
+    #: How its last slice ended. An idle task may send what it holds back, whatever others do.
+    outcome: Outcome = Outcome.MORE
+    #: Until when it waits for the tasks behind it (monotonic).
+    after_ms: float = 0.0
+
+
+class TaskLoop:
+    """See the module's text.
+
+    Args:
+        factory: makes tasks.
+        send: takes what the loop says to the TaskManager; from its thread.
+        mailbox: whoever has data for a task wakes it.
+        interrupt: makes the main thread run `check_cancelled`; from any thread. None: the loop has
+            another thread.
+        clock: the time.
+        interrupted: the loop runs on the user's own main thread: KeyboardInterrupt is the user's,
+            and this is told of it before anybody hears that the tasks have ended.
+    """
+
+    def __init__(
+        self,
+        factory: TaskFactory,
+        send: Callable[[pb.FromSlot], None],
+        mailbox: SlotMailbox,
+        interrupt: Callable[[], None] | None,
+        clock: Clock,
+        *,
+        interrupted: Callable[[KeyboardInterrupt], None] | None = None,
+    ) -> None:
+        self._factory = factory
+        self._send = send
+        self._mailbox = mailbox
+        self._interrupt = interrupt or self._interrupt_thread
+        self._new_guard = CancellationGuard if interrupt is not None else ThreadGuard
+        self.thread_id = 0
+        #: The number of turns so far, by which the watchdog detects a blocked call.
+        self.turns = 0
+        #: Whether a cancelled task is completing results, so that its thread must not be abandoned.
+        self.completes = False
+        self._clock = clock
+        self._interrupted = interrupted
+        self._entries: dict[str, _Entry] = {}
+        self._running: list[_Entry] = []
+        self._guards: dict[str, CancellationGuard] = {}
+        self._timers = TimerQueue()
+        self._turn_ms = min(TURN_MS_MAX, factory.time_slice_ms)
+        self._takes_checkpoints = False
+        self._writing_time = WritingTime()
+        self._stopping = False
+        self._metrics_due_ms = clock.monotonic_ms() + factory.metrics_interval_ms
+        self.services = SlotServices(
+            factory.configuration,
+            factory.batch,
+            clock,
+            factory.cached_files,
+            self._send_event,
+            self._timers.register,
+            factory.work_dir,
+            factory.job_dir,
+            self._send,
+        )
+
+    # -------------------------------------------------------------------------- from any thread
+
+    def deliver(self, message: pb.ToSlot) -> None:
+        """Take a message from the TaskManager. Cancellation reaches user code at once."""
+        kind = message.WhichOneof("message")
+        if kind == "deploy_tasks":
+            for deployment in message.deploy_tasks.tasks:
+                self._guards[deployment.attempt.id] = self._new_guard()
+        elif kind == "cancel_tasks":
+            for attempt_id in message.cancel_tasks.attempt_ids:
+                guard = self._guards.get(attempt_id)
+                if guard is not None:
+                    guard.cancelled = True
+            self._interrupt()
+        elif kind == "shutdown":
+            for guard in list(self._guards.values()):
+                guard.cancelled = True
+            self._stopping = True
+            self._interrupt()
+        self._mailbox.post(partial(self._handle, kind, message))
+
+    def attempt_ids(self) -> list[str]:
+        """Return the IDs of the loop's tasks."""
+        return list(self._entries)
+
+    def check_cancelled(self) -> None:
+        """Raise TaskCancelled where user code of a cancelled task runs (main thread)."""
+        for guard in list(self._guards.values()):
+            guard.check()
+
+    def _interrupt_thread(self) -> None:
+        """Raise TaskCancelled where user code of a cancelled task runs (not the main thread)."""
+        for guard in list(self._guards.values()):
+            assert isinstance(guard, ThreadGuard), "the main thread is interrupted by a signal"
+            guard.interrupt(self.thread_id)
+
+    # -------------------------------------------------------------------------------- the loop
+
+    def run(self) -> None:
+        """Run tasks until told to shut down; then close what still runs."""
+        self.thread_id = threading.get_ident()
+        try:
+            while not self._stopping:
+                self._turn()
+        except KeyboardInterrupt as interrupt:
+            if self._interrupted is not None:
+                self._interrupted(interrupt)
+            raise
+        finally:
+            for entry in list(self._entries.values()):
+                self._cancel(entry)
+
+    def _turn(self) -> None:
+        self.turns += 1
+        self._mailbox.drain()
+        progress = False
+        for entry in self._running[:]:
+            progress |= self._run_task(entry)
+        now_ms = self._clock.monotonic_ms()
+        if self._timers.next_ms() is not None:
+            progress |= self._fire_timers()
+        if now_ms >= self._metrics_due_ms:
+            self._report_metrics(now_ms)
+        for entry in self._running[:]:
+            assert entry.task is not None, "a running entry has a task"
+            if entry.outcome is Outcome.IDLE or not progress:
+                self._within(entry, entry.task.flush)
+        if self._takes_checkpoints:
+            progress |= self._write_state(progress)
+        current.task = None  # what the network has to say is nobody's
+        if progress:
+            self._mailbox.wait(0.0)
+        else:
+            self._sleep()
+
+    def _run_task(self, entry: _Entry) -> bool:
+        """One slice of one task; whether there is more to do at once."""
+        task = entry.task
+        if task is None:
+            return False
+        if entry.guard.cancelled:
+            self._cancel(entry)
+            return True
+        current.task = entry.info
+        try:
+            # Calls are made one by one, since the first may fill an output.
+            while entry.waiting and task.quiescent():
+                entry.waiting.pop(0)()
+            started_ms = self._clock.monotonic_ms()
+            if task.cautious and started_ms < entry.after_ms and self._others_take(entry):
+                return True
+            away_ms = inf if task.cautious else entry.slice_ms
+            if away_ms > WAITS_MS:
+                for other in self._running:
+                    assert other.task is not None, "a running entry has a task"
+                    other.task.flush_ahead(started_ms + away_ms)
+            outcome = task.run_slice(started_ms + self._turn_ms)
+            now_ms = self._clock.monotonic_ms()
+            entry.slice_ms = now_ms - started_ms
+            # The next slice may take as long, with a function that sleeps: what falls due meanwhile
+            # leaves now, and the tasks behind this one get it in the same turn.
+            if task.cautious:
+                entry.after_ms = now_ms + TAKEN_MS_MAX
+                task.flush_ahead(inf)
+            else:
+                task.flush_due(now_ms + entry.slice_ms)
+            if entry.held_back:
+                self._release_events(entry)
+        except BaseException as error:
+            self._on_error(entry, error)
+            return True
+        entry.outcome = outcome
+        if outcome is Outcome.DONE:
+            self._end(entry, pb.FINISHED)
+            return True
+        # What came meanwhile has woken the mailbox.
+        return outcome is Outcome.MORE or (bool(entry.waiting) and task.quiescent())
+
+    def _others_take(self, entry: _Entry) -> bool:
+        """Whether tasks behind this one are busy: with what it gave, perhaps."""
+        behind = self._running[self._running.index(entry) + 1 :]
+        return any([other.outcome is Outcome.MORE for other in behind])
+
+    def _write_state(self, busy: bool) -> bool:
+        """Write what tasks have taken for checkpoints; whether there is more to do at once."""
+        writing = [one for one in self._running if one.checkpoints and one.checkpoints.writes]
+        if not writing:
+            return False
+        until_ms = self._writing_time.begin(self._clock.monotonic_ms(), busy)
+        while writing and (now_ms := self._clock.monotonic_ms()) < until_ms:
+            writing = [entry for entry in writing if self._write_piece(entry)]
+        self._writing_time.end(now_ms)
+        return bool(writing)
+
+    def _write_piece(self, entry: _Entry) -> bool:
+        current.task = entry.info
+        assert entry.checkpoints is not None, "looked at before"
+        try:
+            return entry.checkpoints.write()
+        except BaseException as error:
+            self._on_error(entry, error)
+            return False
+
+    def _fire_timers(self) -> bool:
+        fired = False
+        # Timers of a millisecond fire when it is over, since records may still come within it.
+        # Operators are told the time, not just the next timer: with one timer a turn, a busy task
+        # would fall further and further behind.
+        passed_ms = self._clock.now_ms() - 1
+        for timer in self._timers.due(passed_ms):
+            entry = self._entries.get(timer.attempt_id)
+            if entry is not None and entry.task is not None:
+                advance = entry.task.chain.advance_processing_time
+                self._give_in_order(entry, partial(advance, timer.operator_id, passed_ms))
+                fired = True
+        return fired
+
+    def _sleep(self) -> None:
+        """Wait for mail, for data, or until something is due by the clock."""
+        now_ms = self._clock.monotonic_ms()
+        self._mailbox.wait(self._sleep_s(now_ms))
+        slept_s = (self._clock.monotonic_ms() - now_ms) / 1000
+        for entry in self._running:
+            if entry.outcome is Outcome.IDLE and entry.task is not None:
+                entry.task.rested(slept_s)
+
+    def _sleep_s(self, now_ms: float) -> float:
+        """How long it is until something is due by the clock."""
+        until_ms = self._metrics_due_ms - now_ms
+        for entry in self._running:
+            assert entry.task is not None, "a running entry has a task"
+            due_ms = entry.task.next_flush_ms()
+            if due_ms is not None:
+                until_ms = min(until_ms, due_ms - now_ms)
+        timer_ms = self._timers.next_ms()
+        if timer_ms is not None:
+            until_ms = min(until_ms, timer_ms + 1 - self._clock.now_ms())
+        return max(0.0, until_ms / 1000)
+
+    # ----------------------------------------------------------------------------- life of tasks
+
+    def _handle(self, kind: str | None, message: pb.ToSlot) -> None:
+        """A control message, on the main thread."""
+        if kind == "deploy_tasks":
+            self._deploy(message.deploy_tasks)
+        elif kind == "cancel_tasks":
+            for attempt_id in message.cancel_tasks.attempt_ids:
+                entry = self._entries.get(attempt_id)
+                if entry is not None:
+                    self._cancel(entry)
+        elif kind == "operator_event":
+            self._on_operator_event(message.operator_event)
+        elif kind == "trigger_checkpoint":
+            trigger = message.trigger_checkpoint
+            told = trigger.barrier
+            barrier = Barrier(
+                told.checkpoint_id,
+                told.timestamp_ms,
+                told.stop,
+                told.drain,
+                told.whole,
+                told.base_id,
+            )
+            for _, checkpoints in self._checkpoints_of(trigger.attempt_ids):
+                checkpoints.trigger(barrier)
+        elif kind == "notify_checkpoint":
+            notice = message.notify_checkpoint
+            for entry, checkpoints in self._checkpoints_of(notice.attempt_ids):
+                notify = partial(checkpoints.notify, notice.checkpoint_id, notice.completed)
+                self._within(entry, notify)
+                self._release_events(entry)
+        elif kind == "end_sources":
+            for entry, _ in self._checkpoints_of(message.end_sources.attempt_ids):
+                assert entry.task is not None, "it has checkpoints"
+                self._within(entry, entry.task.end_source)
+        elif kind == "close_tasks":
+            for entry, _ in self._checkpoints_of(message.close_tasks.attempt_ids):
+                assert entry.task is not None, "it has checkpoints"
+                entry.task.close_soon()
+
+    def _checkpoints_of(
+        self, attempt_ids: Iterable[str]
+    ) -> Iterator[tuple[_Entry, TaskCheckpoints]]:
+        """Those of the tasks that run here."""
+        for attempt_id in attempt_ids:
+            entry = self._entries.get(attempt_id)
+            if entry is not None and entry.checkpoints is not None:
+                yield entry, entry.checkpoints
+
+    def _deploy(self, message: pb.DeployTasks) -> None:
+        """Make all tasks first, then open them: their channels can be connected meanwhile."""
+        entries = []
+        for deployment in message.tasks:
+            info = task_info(self._factory.job, deployment)
+            metrics = TaskMetricsReporter(info)
+            guard = self._guards[deployment.attempt.id]
+            entry = _Entry(info, deployment.attempt, guard, metrics)
+            self._entries[info.attempt_id] = entry
+            self._report(entry, pb.INITIALIZING)
+            run_mail = partial(self._run_mail, info.attempt_id)
+            current.task = info
+            try:
+                entry.task = self._factory.create(
+                    deployment,
+                    info,
+                    self.services,
+                    TaskMailbox(self._mailbox, run_mail),
+                    metrics,
+                    guard,
+                    self._mailbox.wake,
+                )
+            except BaseException as error:
+                self._on_error(entry, error)
+                continue
+            if deployment.HasField("checkpointing"):
+                self._takes_checkpoints = True
+                entry.checkpoints = entry.task.barriers = TaskCheckpoints(
+                    entry.task,
+                    deployment.checkpointing,
+                    self._clock,
+                    self._send,
+                    self._mailbox.wake,
+                    stored_files(
+                        info.subtask_index, deployment.restore, deployment.checkpointing.folder
+                    ),
+                )
+            entries.append(entry)
+        for entry in entries:
+            self._open(entry)
+
+    def _open(self, entry: _Entry) -> None:
+        if entry.state == pb.CANCELED or entry.task is None:
+            return
+        current.task = entry.info
+        try:
+            entry.task.open()
+        except BaseException as error:
+            self._on_error(entry, error)
+            return
+        self._running.append(entry)
+        self._report(entry, pb.RUNNING)
+
+    def _on_error(self, entry: _Entry, error: BaseException) -> None:
+        """What an exception means that came out of a task."""
+        if isinstance(error, KeyboardInterrupt) and self._interrupted:
+            raise error
+        operator = entry.task.chain.failed_operator if entry.task is not None else None
+        name = entry.info.name_with_subtasks
+        failure = failure_of(error, task=name, operator=operator)
+        if isinstance(error, TaskCancelled) and entry.guard.cancelled:
+            self._cancel(entry, failure)
+            return
+        logger.warning("%s failed", name, exc_info=error)
+        if self._keep_call(entry, error) and not failure.hint:
+            job = entry.info.job_id[:SHOWN_ID_DIGITS]
+            failure.hint = f"`flow debug {job}` opens pdb there, with that record"
+        self._report(entry, pb.FAILED, failure)
+        self._release(entry)
+
+    def _keep_call(self, entry: _Entry, error: BaseException) -> bool:
+        """Tell what the user's function was called with, for `flow debug`; False if none was."""
+        step = None if entry.task is None else entry.task.chain.failed_step
+        if step is None or not (self._factory.keeps_failed_calls and isinstance(error, Exception)):
+            return False
+        if type(step[1]).__module__.startswith(_AT_THE_ENDS):
+            return False
+        from flowyarn_engine.taskmanager.failures.capture import failed_call
+
+        try:
+            call = failed_call(error, entry.info, *step, self._clock.now_ms())
+        except Exception:  # a user's objects may do anything when they are looked at
+            logger.warning("what the function was called with is not kept", exc_info=True)
+            return False
+        if call is None:
+            return False
+        self._send(pb.FromSlot(failed_call=pb.FailedCall(text=call)))
+        return True
+
+    def _cancel(self, entry: _Entry, where: pb.Failure | None = None) -> None:
+        entry.guard.cancelled = True
+        self._release(entry)
+        self._report(entry, pb.CANCELED, where)
+
+    def _end(self, entry: _Entry, state: pb.ExecutionState) -> None:
+        self._report(entry, state)
+        self._forget(entry)
+
+    def _release(self, entry: _Entry) -> None:
+        self._forget(entry)
+        current.task = entry.info
+        if entry.task is not None:
+            if entry.task.chain.completes:
+                self.completes = True
+                ending = pb.TaskState(attempt=entry.attempt, state=pb.CANCELING)
+                self._send(pb.FromSlot(task_state=ending))
+            error = entry.task.abandon()
+            self.completes = False
+            if error is not None:
+                logger.info(
+                    "%s: an error in close()", entry.info.name_with_subtasks, exc_info=error
+                )
+
+    def _forget(self, entry: _Entry) -> None:
+        attempt_id = entry.info.attempt_id
+        if entry.checkpoints is not None:
+            entry.checkpoints.close()
+        self._entries.pop(attempt_id, None)
+        self._guards.pop(attempt_id, None)
+        self._timers.forget(attempt_id)
+        if entry in self._running:
+            self._running.remove(entry)
+
+    # ------------------------------------------------------------------------- calls into a task
+
+    def _give(self, entry: _Entry, action: Callable[[], None]) -> None:
+        """Call into the chain of a task once it is open.
+
+        Mail and events reach it even while it is suspended: it may be for them that it waits. What
+        they make it emit waits in the chain, where it has to. Only a task that holds still behind
+        the job's last checkpoint is to emit nothing.
+        """
+        if entry.task is None or entry.state != pb.RUNNING or entry.task.holds_still:
+            entry.waiting.append(action)
+        else:
+            self._within(entry, action)
+
+    def _give_in_order(self, entry: _Entry, action: Callable[[], None]) -> None:
+        """Call into the chain as soon as it has room and holds no unfinished work."""
+        if entry.state == pb.RUNNING and entry.task is not None and entry.task.quiescent():
+            self._within(entry, action)
+        else:
+            entry.waiting.append(action)
+
+    def _within(self, entry: _Entry, action: Callable[[], None]) -> None:
+        """Call `action`; what it raises is the task's failure."""
+        current.task = entry.info
+        try:
+            action()
+        except BaseException as error:
+            if entry.task is not None:
+                entry.task.chain.blame_owner(action)
+            self._on_error(entry, error)
+
+    def _run_mail(self, attempt_id: str, action: Callable[[], None]) -> None:
+        entry = self._entries.get(attempt_id)
+        if entry is not None:
+            self._give(entry, action)
+
+    def _on_operator_event(self, event: pb.OperatorEvent) -> None:
+        for entry in list(self._entries.values()):
+            info = entry.info
+            if (
+                entry.task is not None
+                and info.subtask_index == event.subtask_index
+                and info.attempt_number == event.attempt_number
+                and event.operator_id in entry.task.operator_ids
+            ):
+                entry.held_back.append(event)
+                self._release_events(entry)
+
+    def _release_events(self, entry: _Entry) -> None:
+        """Give operators their events, but for those that were sent behind a cut still to come.
+
+        What such an event brings is not in the coordinator's snapshot as gone, so it must not be in
+        the task's as there.
+        """
+        task, passed = entry.task, entry.checkpoints.passed if entry.checkpoints else 0
+        events, entry.held_back = entry.held_back, []
+        for event in events:
+            assert task is not None, "it is looked for by its operators"
+            if event.after_checkpoint > passed:
+                entry.held_back.append(event)
+            elif not task.restored_ended:
+                handle = partial(task.chain.handle_event, event.operator_id, event.payload)
+                self._give(entry, handle)
+
+    # --------------------------------------------------------------------------------- reporting
+
+    def _send_event(self, operator_id: str, task: TaskInfo, payload: bytes) -> None:
+        event = pb.OperatorEvent(
+            job_id=task.job_id,
+            operator_id=operator_id,
+            subtask_index=task.subtask_index,
+            attempt_number=task.attempt_number,
+            payload=payload,
+        )
+        self._send(pb.FromSlot(operator_event=event))
+
+    def _report(
+        self, entry: _Entry, state: pb.ExecutionState, failure: pb.Failure | None = None
+    ) -> None:
+        entry.state = state
+        if state in (pb.FINISHED, pb.FAILED, pb.CANCELED) and entry.task is not None:
+            last = entry.metrics.collect(entry.task, self._clock.now_ms())
+            self._send(pb.FromSlot(metrics=pb.SlotMetrics(tasks=[last])))
+        io = entry.metrics.io(entry.task)
+        update = pb.TaskState(attempt=entry.attempt, state=state, failure=failure, metrics=io)
+        self._send(pb.FromSlot(task_state=update))
+
+    def _report_metrics(self, now_ms: float) -> None:
+        self._metrics_due_ms = now_ms + self._factory.metrics_interval_ms
+        if self._running:
+            at_ms = self._clock.now_ms()
+            tasks = [entry.metrics.collect(entry.task, at_ms) for entry in self._running]
+            self._send(pb.FromSlot(metrics=pb.SlotMetrics(tasks=tasks)))

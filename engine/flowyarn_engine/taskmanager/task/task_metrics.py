@@ -1,0 +1,142 @@
+"""What a task reports about itself: Flink's metric names, and the user's own."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING
+
+from flowyarn.common.time import NO_TIMESTAMP
+from flowyarn.records.batch import MAX_WATERMARK
+from flowyarn_engine.metrics.registry import OperatorMetricGroup, Rates, plain
+from flowyarn_engine.operators.operator import TaskInfo
+from flowyarn_engine.rpc import control_pb2 as pb
+
+if TYPE_CHECKING:
+    from flowyarn_engine.taskmanager.task.task import Task
+
+
+class TaskMetricsReporter:
+    """Collects the numbers of one task, on its thread."""
+
+    def __init__(self, info: TaskInfo, clock_s: Callable[[], float] = time.monotonic) -> None:
+        self._info = info
+        self._groups: dict[str, OperatorMetricGroup] = {}
+        self._rates = Rates(clock_s=clock_s)
+        self._work_rates = Rates(clock_s=clock_s)
+
+    def operator_group(self, operator_name: str) -> OperatorMetricGroup:
+        """Where that operator's own metrics live."""
+        return self._groups.setdefault(operator_name, OperatorMetricGroup())
+
+    def io(self, task: Task | None) -> pb.IoMetrics:
+        """Totals since the task began."""
+        if task is None:
+            return pb.IoMetrics(input_watermark=NO_TIMESTAMP)
+        records = list(task.chain.records().values())
+        inputs, (sent, idle) = task.input_watermarks, task.chain.output_watermark()
+        return pb.IoMetrics(
+            # For metrics, the input of a source is what it reads, and the output of the last task
+            # is what its sink took. Otherwise a job that is one chain would show no records at all.
+            records_in=records[0][1] if task.gate is None else records[0][0],
+            records_out=(
+                sum(_count(p, "records_out") for p in task.partitions)
+                if task.partitions
+                else records[-1][0]
+            ),
+            bytes_in=_count(task.gate, "bytes_in"),
+            bytes_out=sum(_count(p, "bytes_out") for p in task.partitions),
+            busy_ms=int(task.times.busy * 1000),
+            idle_ms=int(task.times.idle * 1000),
+            back_pressured_ms=int(task.times.back_pressured * 1000),
+            input_watermark=task.watermark,
+            input_watermarks=inputs if len(inputs) > 1 else (),
+            output_watermark=None if sent == NO_TIMESTAMP else sent,
+            output_idle=idle,
+            # The operators of a task that had ended before the restart are not open.
+            awaits_event_time=not task.restored_ended and task.chain.awaits_event_time(),
+        )
+
+    def collect(self, task: Task | None, now_ms: int) -> pb.TaskMetrics:
+        """Totals, their rates over the last minute, and the operators' metrics.
+
+        Args:
+            now_ms: processing time, against which the watermark's lag is measured.
+        """
+        io = self.io(task)
+        report = pb.TaskMetrics(attempt_id=self._info.attempt_id, io=io)
+        values = report.values
+        counts = _operator_counts(task) if task is not None else {}
+        values.update(counts)
+        if task is not None:
+            for name, watermark in task.chain.watermarks_by_name().items():
+                if watermark != NO_TIMESTAMP:
+                    values[f"{plain(name)}.currentOutputWatermark"] = watermark
+        counts |= {
+            "numRecordsIn": io.records_in,
+            "numRecordsOut": io.records_out,
+            "numBytesIn": io.bytes_in,
+            "numBytesOut": io.bytes_out,
+            "busyTimeMs": io.busy_ms,
+            "idleTimeMs": io.idle_ms,
+            "backPressuredTimeMs": io.back_pressured_ms,
+        }
+        rates = self._rates.of(counts)
+        values.update({f"{name}PerSecond": rate for name, rate in rates.items()})
+        if task is not None:
+            values.update(self._busy_parts(task, rates["busyTimeMs"]))
+            values.update(_queue(task, rates))
+            values.update(_lag(io, now_ms))
+        for operator_name, group in self._groups.items():
+            for name, value in group.values(plain(operator_name)):
+                values[name] = value
+        return report
+
+    def _busy_parts(self, task: Task, busy_ms: float) -> dict[str, float]:
+        """The busy milliseconds of a second, divided as the slices of the last minute were."""
+        work = task.work
+        spent = {"Computing": work.computing, "Waiting": work.waiting, "Engine": work.engine}
+        rates = self._work_rates.of(spent)
+        total = sum(rates.values())
+        return {
+            f"busy{part}TimeMsPerSecond": busy_ms * rate / total if total else 0.0
+            for part, rate in rates.items()
+        }
+
+
+def _queue(task: Task, rates: Mapping[str, float]) -> dict[str, float]:
+    """The records that wait for a task, and how long it needs for them at its recent pace."""
+    if task.gate is None:
+        return {}
+    records, taken = task.queued_records, rates["numRecordsIn"]
+    return {
+        "inputQueueRecords": records,
+        "estimatedTimeToConsumeBuffersMs": records * rates["busyTimeMs"] / taken if taken else 0.0,
+    }
+
+
+def _lag(io: pb.IoMetrics, now_ms: int) -> dict[str, float]:
+    """How far a task's event time is behind the clock, while it has one."""
+    watermark = io.input_watermark
+    if watermark == NO_TIMESTAMP and io.HasField("output_watermark"):
+        watermark = io.output_watermark  # the task is a source, or makes the watermarks
+    if watermark in (NO_TIMESTAMP, MAX_WATERMARK):
+        return {}
+    return {"watermarkLag": now_ms - watermark}
+
+
+def _operator_counts(task: Task) -> dict[str, float]:
+    """The records of each operator of the chain, which counts them a batch at a time."""
+    counts: dict[str, float] = {}
+    is_source = task.gate is None
+    for name, (taken, given) in task.chain.records_by_name().items():
+        scope = plain(name)
+        counts[f"{scope}.numRecordsIn"] = given if is_source else taken
+        counts[f"{scope}.numRecordsOut"] = given
+        is_source = False  # only the first operator of a chain can be a source
+    return counts
+
+
+def _count(counted: object, name: str) -> int:
+    """A counter of a gate or partition; 0 where it keeps none (local channels count no bytes)."""
+    return int(getattr(counted, name, 0))

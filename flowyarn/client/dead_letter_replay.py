@@ -1,0 +1,69 @@
+"""A job gets the records that an earlier one has put aside: its functions are called with them."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from flowyarn.datastream.operator_specs import CallsAgain, OperatorBlob
+from flowyarn.errors import ConfigurationError, ProgramError
+from flowyarn.records.failed_call import FailedCall
+from flowyarn.system.cloudpickle_io import dumps, loads
+
+if TYPE_CHECKING:
+    from flowyarn_engine.graph import BuiltJob
+
+
+def add_calls(built: BuiltJob, folder: Path) -> None:
+    """Add the records to a job that begins with a savepoint of the earlier one.
+
+    Those that came behind the savepoint come again by themselves, and are left out.
+
+    Args:
+        built: the job; it is changed.
+        folder: that of the earlier job, see
+            `flowyarn_engine/jobmanager/storage/failed_call_store.py`.
+
+    Raises:
+        ConfigurationError: it begins with none.
+        ProgramError: it has not the step that a record is for.
+    """
+    from flowyarn_engine.entrypoint.savepoint_content import checkpoint_id_of
+
+    graph = built.graph
+    if not graph.savepoint_path:
+        raise ConfigurationError(
+            "records that were put aside need the savepoint that they came before",
+            detail="from the beginning, the job reads them again by itself",
+            hint="flow run -s SAVEPOINT --replay JOB",
+        )
+    checkpoint_id = checkpoint_id_of(graph.savepoint_path)
+    operators = {one.id: one for vertex in graph.vertices for one in vertex.operators}
+    for operator_id, calls in _by_operator(folder, checkpoint_id):
+        operator = operators.get(operator_id)
+        if operator is None:
+            name = FailedCall(calls[0]).said["operator"]
+            raise ProgramError(
+                f"{len(calls)} records were put aside by {name}, which the program has not",
+                hint="a uid(...) keeps an operator the same whatever else changes",
+            )
+        blob: OperatorBlob = loads(built.blobs[operator.blob])
+        again = replace(blob, again=CallsAgain(checkpoint_id, calls))
+        data = dumps(again, f'operator "{operator.name}"')
+        operator.blob = hashlib.sha256(data).hexdigest()
+        built.blobs[operator.blob] = data
+    graph.blobs[:] = sorted(built.blobs)
+
+
+def _by_operator(folder: Path, checkpoint_id: int) -> Iterator[tuple[str, tuple[str, ...]]]:
+    """The calls that came before a checkpoint, by the operator that has made them."""
+    found: dict[str, list[str]] = {}
+    for path in sorted((folder / "put-aside").glob("[!.]*")):
+        operator_id, _, after, _ = path.name.split("-")
+        if int(after) < checkpoint_id:
+            found.setdefault(operator_id, []).append(path.read_text())
+    return ((operator_id, tuple(calls)) for operator_id, calls in found.items())

@@ -1,0 +1,1 @@
+"""Packaging of a program's code, files and requirements for a cluster."""

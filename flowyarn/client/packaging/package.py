@@ -1,0 +1,338 @@
+"""What travels with a job beside its functions: Python files, archives, requirements, files.
+
+Everything becomes a blob named by its sha256, and the job's `Environment` says what each is for. A
+folder travels as a zip that is the same, byte for byte, for the same contents.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import io
+import os
+import re
+import sys
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import lru_cache
+from pathlib import Path, PurePosixPath
+from typing import IO, TYPE_CHECKING, Final
+
+from flowyarn.client.packaging.program_modules import files_below, import_roots, program_modules
+from flowyarn.client.packaging.requirements import (
+    PACKED_SUFFIX,
+    install_requirements,
+    keep_requirements,
+    read_requirements,
+)
+from flowyarn.errors import FlowyarnError, ProgramError
+from flowyarn_engine.graph import job_graph_pb2 as pb
+
+if TYPE_CHECKING:
+    from flowyarn.client.packaging.file_store import FileStore
+    from flowyarn.datastream.executor import CachedFile, Pipeline
+
+#: Suffixes of files that Python can import from without unpacking them.
+IMPORTABLE_SUFFIXES = (".py", ".zip", ".whl", ".egg")
+#: Suffixes of archives that can be unpacked on the nodes.
+ARCHIVE_SUFFIXES = (".zip", ".tar", ".tar.gz", ".tgz", ".jar")
+#: The name of the archive with the program's own modules.
+PROGRAM_MODULES = "program.zip"
+#: All files in an archive get the earliest time that zip knows, so that equal content gives an
+#: equal archive.
+_ZIP_EPOCH = (1980, 1, 1, 0, 0, 0)
+_BLOCK_BYTES: Final = 4 * 1024 * 1024
+#: The name of a file in a FileStore is its sha256, so the file need not be read for that.
+_KEPT_NAME: Final = re.compile(r"[0-9a-f]{64}(?=\.)")
+
+
+@dataclass
+class Package:
+    """An environment under construction: the message, and the blobs that it names."""
+
+    environment: pb.Environment = field(default_factory=pb.Environment)
+    blobs: dict[str, bytes] = field(default_factory=dict)
+
+    def add(self, data: bytes) -> str:
+        """Keep a blob; its digest."""
+        digest = hashlib.sha256(data).hexdigest()
+        self.blobs[digest] = data
+        return digest
+
+
+def package_pipeline(
+    pipeline: Pipeline, *, embedded: bool, store: FileStore | None = None
+) -> Package:
+    """All that a pipeline asks to have beside it on the nodes.
+
+    Args:
+        pipeline: of the program. Its requirements may be installed and packed already: then they
+            are the URL of `keep_requirements`.
+        embedded: the job runs on this machine, with this process's `sys.path` and folder.
+        store: keeps what is large; None: everything travels as blobs.
+
+    Raises:
+        ProgramError: a file does not exist, or is not of a kind that can be shipped.
+        ClusterError: the store cannot be written.
+    """
+    package = Package()
+    environment = package.environment
+    environment.python_version = f"{sys.version_info.major}.{sys.version_info.minor}"
+    said = pipeline.configuration
+    environment.program = _main_file(package)
+    python_files = (*pipeline.python_files, *split_list(said.get("python.files", "")))
+    modules, archives = ({}, []) if embedded else program_modules(python_files)
+    python_files += tuple(map(str, archives))
+    for path in python_files:
+        name, data = _importable(path)
+        environment.python_files.append(f"{package.add(data)}:{name}")
+    if modules:
+        data = _zip(_fingerprinted(modules.items()))
+        environment.python_files.append(f"{package.add(data)}:{PROGRAM_MODULES}")
+    configured = map(split_fragment, split_list(said.get("python.archives", "")))
+    for path, target in (*pipeline.python_archives, *configured):
+        name = _archive_name(path)
+        digest = _add_archive(path, package, store)
+        environment.archives.append(f"{digest}:{name}:{target or name}")
+    requirements = pipeline.python_requirements
+    if requirements is None and said.get("python.requirements"):
+        requirements = split_fragment(said["python.requirements"])
+    if requirements is not None and requirements[0].endswith(PACKED_SUFFIX):
+        url = requirements[0]
+        environment.digest = _name_of(url).removesuffix(PACKED_SUFFIX)
+        environment.stored[environment.digest] = url
+    elif requirements is not None and store is not None:
+        environment.digest = keep_requirements(install_requirements(*requirements), store)
+        environment.stored[environment.digest] = store.url(environment.digest, PACKED_SUFFIX)
+    elif requirements is not None:
+        environment.requirements = _requirements(*requirements, package)
+    environment.python_executable = said.get("python.executable", "")
+    environment.local_paths.extend(filter(None, said.get("python.pythonpath", "").split(":")))
+    if embedded:
+        here = _search_paths()
+        # Functions of an embedded job can import whatever the program could, even if `sys.path` has
+        # changed since.
+        environment.local_paths.extend(dict.fromkeys((*here, *map(str, import_roots()))))
+    if store is None:  # on YARN, tasks stay in their container's folder, where shipped files are
+        # If the working folder was deleted, tasks stay in their own.
+        with contextlib.suppress(FileNotFoundError):
+            environment.working_directory = os.getcwd()
+    return package
+
+
+def _main_file(package: Package) -> str:
+    """Have the program's source travel, for who debugs it: its functions go without their text."""
+    path = getattr(sys.modules.get("__main__"), "__file__", None)
+    if path is None or not path.endswith(".py"):
+        return ""
+    try:
+        return f"{package.add(Path(path).read_bytes())}:{path}"
+    except OSError:  # it is gone, or was a pipe
+        return ""
+
+
+def split_list(text: str) -> list[str]:
+    """The parts of `a,b,c`."""
+    return [one.strip() for one in text.split(",") if one.strip()]
+
+
+def split_fragment(text: str) -> tuple[str, str | None]:
+    """`path#fragment` as both; the fragment is None where there is none."""
+    path, _, fragment = text.partition("#")
+    return path, fragment or None
+
+
+def package_cached_files(
+    files: Mapping[str, CachedFile], package: Package, *, embedded: bool
+) -> list[pb.CachedFile]:
+    """The files of `register_cached_file`: URLs and local paths stay paths where tasks can read
+    them, else the content travels."""
+    described = []
+    for name, file in files.items():
+        one = pb.CachedFile(name=name, executable=file.executable)
+        if "://" in file.path and not file.path.startswith("file://"):
+            one.path = file.path
+        else:
+            path = Path(file.path.removeprefix("file://"))
+            if not path.exists():
+                raise ProgramError(
+                    f'the cached file "{name}" does not exist: {path}',
+                    hint="register_cached_file takes a local path or a URL that the tasks can read",
+                )
+            if embedded:
+                one.path = str(path.resolve())
+            elif path.is_dir():
+                one.blob = package.add(zip_folder(path))
+            else:
+                one.blob = package.add(path.read_bytes())
+        described.append(one)
+    return described
+
+
+def zip_folder(folder: Path, prefix: str = "") -> bytes:
+    """A folder's files as a zip, below `prefix`; byte caches and hidden files are left out."""
+    files = files_below(folder)
+    return _zip(
+        _fingerprinted(
+            (str(PurePosixPath(prefix) / path.relative_to(folder).as_posix()), path)
+            for path in files
+        )
+    )
+
+
+def _fingerprinted(files: Iterable[tuple[str, Path]]) -> tuple[tuple[str, Path, int, int], ...]:
+    """Names and paths with what tells whether a file has changed."""
+    stated = ((name, path, path.stat()) for name, path in files)
+    return tuple((name, path, one.st_mtime_ns, one.st_size) for name, path, one in stated)
+
+
+@lru_cache(maxsize=4)  # cached, since a program with many jobs ships the same modules with each
+def _zip(files: tuple[tuple[str, Path, int, int], ...]) -> bytes:
+    import zipfile
+
+    buffer = io.BytesIO()
+    with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, path, _, _ in files:
+            info = zipfile.ZipInfo(name, _ZIP_EPOCH)
+            info.external_attr = (0o755 if os.access(path, os.X_OK) else 0o644) << 16
+            info.compress_type = zipfile.ZIP_DEFLATED
+            archive.writestr(info, path.read_bytes())
+    return buffer.getvalue()
+
+
+def _importable(path: str) -> tuple[str, bytes]:
+    what = "the Python file"
+    if is_url(path):
+        return _name_of(path), _read_url(path, what)
+    local = _existing(path, what, "-pyfs / add_python_file")
+    if local.is_dir():
+        # The folder of a package is imported by its own name; any other folder contains modules.
+        name = local.resolve().name
+        prefix = name if (local / "__init__.py").exists() else ""
+        return f"{name}.zip", zip_folder(local, prefix)
+    if local.suffix not in IMPORTABLE_SUFFIXES:
+        raise ProgramError(
+            f"Python cannot import from {path}",
+            detail=f"it is neither a folder nor one of {', '.join(IMPORTABLE_SUFFIXES)}",
+            hint="data files and other archives go with -pyarch / add_python_archive",
+        )
+    return local.name, local.read_bytes()
+
+
+def _archive_name(path: str) -> str:
+    if not path.endswith(ARCHIVE_SUFFIXES):
+        raise ProgramError(
+            f"this archive cannot be unpacked: {path}",
+            detail=f"known are {', '.join(ARCHIVE_SUFFIXES)}",
+            hint="pack the folder with `zip -r` or `tar czf`",
+        )
+    return _name_of(path)
+
+
+def _add_archive(path: str, package: Package, store: FileStore | None) -> str:
+    """Have an archive travel; its digest."""
+    what = "the archive"
+    if is_url(path) and (kept := _KEPT_NAME.match(_name_of(path))):
+        package.environment.stored[kept[0]] = path
+        return kept[0]
+    if store is None:
+        return package.add(
+            _read_url(path, what) if is_url(path) else _local_archive(path).read_bytes()
+        )
+    if is_url(path):
+        # The nodes download the archive from this URL themselves, and compare it with the digest.
+        digest = _digest_of_url(path, what)
+        package.environment.stored[digest] = path
+        return digest
+    url = keep_archive(path, store)
+    digest = _name_of(url).partition(".")[0]
+    package.environment.stored[digest] = url
+    return digest
+
+
+def keep_archive(path: str, store: FileStore) -> str:
+    """Have an archive of this machine in a store; its URL, which a pipeline may name instead.
+
+    Raises:
+        ProgramError: it does not exist, or is no archive.
+        ClusterError: it cannot be written there.
+    """
+    name, local = _archive_name(path), _local_archive(path)
+    with open(local, "rb") as file:
+        digest = hashlib.file_digest(file, "sha256").hexdigest()
+    suffix = next(one for one in ARCHIVE_SUFFIXES if name.endswith(one))
+    return store.keep(digest, suffix, local, name)
+
+
+def _local_archive(path: str) -> Path:
+    local = _existing(path, "the archive", "-pyarch / add_python_archive")
+    if local.is_dir():
+        raise ProgramError(
+            f"not an archive but a folder: {path}", hint="pack it with `zip -r` or `tar czf`"
+        )
+    return local
+
+
+def _requirements(path: str, cache: str | None, package: Package) -> str:
+    """`<sha256>:<file name>`, and `:<sha256>` of the zipped cache folder where there is one."""
+    local = _existing(path, "the requirements file", "-pyreq / set_python_requirements")
+    text = f"{package.add(read_requirements(local))}:{local.name}"
+    if cache is not None:
+        folder = _existing(cache, "the folder of packages", "-pyreq / set_python_requirements")
+        text += f":{package.add(zip_folder(folder))}"
+    return text
+
+
+def _existing(path: str, what: str, said_by: str) -> Path:
+    local = Path(path.removeprefix("file://")).expanduser()
+    if not local.exists():
+        raise ProgramError(
+            f"{what} does not exist: {path}",
+            detail=f"named with {said_by}",
+            hint=f"paths are relative to {Path.cwd()}",
+        )
+    return local
+
+
+def is_url(path: str) -> bool:
+    """Whether it names something that is not on this machine."""
+    return "://" in path and not path.startswith("file://")
+
+
+def _name_of(url: str) -> str:
+    return url.rstrip("/").rsplit("/", 1)[-1]
+
+
+def _read_url(url: str, what: str) -> bytes:
+    with _opened(url, what) as file:
+        data: bytes = file.read()
+    return data
+
+
+def _digest_of_url(url: str, what: str) -> str:
+    digest = hashlib.sha256()
+    with _opened(url, what) as file:
+        while block := file.read(_BLOCK_BYTES):
+            digest.update(block)
+    return digest.hexdigest()
+
+
+@contextlib.contextmanager
+def _opened(url: str, what: str) -> Iterator[IO[bytes]]:
+    from flowyarn.hadoop.hdfs import filesystem
+
+    try:
+        with filesystem(url).open(url, "rb") as file:
+            yield file
+    except (OSError, ValueError, FlowyarnError) as error:
+        raise ProgramError(f"{what} cannot be read: {url}", detail=str(error)) from error
+
+
+def _search_paths() -> list[str]:
+    """`sys.path` with absolute paths: the working folder may change."""
+    found = []
+    for one in sys.path:
+        # Relative paths mean nothing if the working folder was deleted.
+        with contextlib.suppress(FileNotFoundError):
+            found.append(str(Path(one).absolute()))
+    return found

@@ -1,0 +1,171 @@
+"""Writes to Hive's tables: files as the connector `filesystem` makes them, and new partitions.
+
+Nobody sees the rows of a partition that the Metastore does not know. So it is told of each, when
+its first files are there or when it is complete, as `sink.partition-commit.*` says.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+from urllib.parse import unquote
+
+from flowyarn.connectors.files.partition_commit import (
+    KIND,
+    OPTIONS,
+    SUCCESS_FILE,
+    CommitPolicy,
+    SuccessFiles,
+    policy_kinds,
+)
+from flowyarn.connectors.files.table import FileSystem
+from flowyarn.connectors.hive.storage import FileForm
+from flowyarn.errors import OutputTargetError, SqlError
+from flowyarn.hadoop.metastore.client import Metastore, MetastoreSettings
+from flowyarn.hadoop.metastore.types import Partition, Storage, Table
+from flowyarn.io import filesystems as fs
+from flowyarn.system.clock import SystemClock
+from flowyarn.table.connectors.base import SINK_PARALLELISM
+from flowyarn.table.table_descriptor import TableDescriptor
+
+#: A partition whose value is NULL is called so.
+DEFAULT_PARTITION: Final = "__HIVE_DEFAULT_PARTITION__"
+
+_METASTORE: Final = "metastore"
+#: What the connector `filesystem` can be told about writing.
+SINK_OPTIONS: Final = (
+    *[
+        option
+        for option in FileSystem.options
+        if option.startswith("sink.") and option not in OPTIONS
+    ],
+    *("auto-compaction", "compaction.file-size", *OPTIONS),
+)
+
+
+@dataclass(frozen=True)
+class PartitionsOfHive(CommitPolicy):
+    """Makes partitions known to the Metastore.
+
+    Attributes:
+        settings: of the Metastore.
+        table: to which they belong.
+        storage: what describes its files.
+    """
+
+    settings: MetastoreSettings
+    database: str
+    table: str
+    storage: Storage
+
+    def commit(self, folders: Sequence[str]) -> None:
+        now = SystemClock().now_ms() // 1000
+        partitions = []
+        for folder in folders:
+            values = [unquote(name.partition("=")[2]) for name in folder.split("/")]
+            location = fs.join(self.storage.location or "", folder)
+            files = replace(self.storage, location=location)
+            partitions.append(Partition(values, self.database, self.table, now, now, files, {}))
+        metastore = Metastore(self.settings)
+        try:
+            metastore.add_partitions(self.database, self.table, partitions)
+            known = metastore.partitions_named(self.database, self.table, folders)
+        finally:
+            metastore.close()
+        written = {_place(partition) for partition in partitions}
+        elsewhere = next((other for other in known if _place(other) not in written), None)
+        if elsewhere is not None:
+            raise OutputTargetError(
+                f"a partition of {self.table} lies in {_place(elsewhere)}, "
+                "and new files of it are in the table's own folder",
+                hint="move them there, or write to that folder by the connector filesystem",
+            )
+
+
+def _place(partition: Partition) -> str:
+    """The folder of a partition, written in one way."""
+    location = (partition.storage.location if partition.storage else None) or ""
+    return fs.absolute(location).rstrip("/")
+
+
+class HiveFiles(FileSystem):
+    """The files of one table.
+
+    Args:
+        settings: of the Metastore.
+        table: as it is there.
+        form: what is in its files.
+    """
+
+    name = "hive"
+
+    def __init__(self, settings: MetastoreSettings, table: Table, form: FileForm) -> None:
+        self._settings = settings
+        self._table = table
+        self._form = form
+
+    def described(self, table: TableDescriptor) -> TableDescriptor:
+        """The table as the connector `filesystem` has it.
+
+        Raises:
+            SqlError: it cannot be written to.
+        """
+        storage = self._table.storage
+        assert storage is not None and storage.location, "checked"
+        if storage.bucket_columns:
+            raise SqlError(
+                f"{self._table.name!r} is CLUSTERED BY {', '.join(storage.bucket_columns)}, "
+                "and only Hive divides rows as it does",
+                hint="write to a table without buckets",
+            )
+        options = {
+            "path": storage.location,
+            "partition.default-name": DEFAULT_PARTITION,
+            **_format_options(self._form, table),
+            **{key: table.options[key] for key in SINK_OPTIONS if key in table.options},
+        }
+        if SINK_PARALLELISM in table.options:
+            options[SINK_PARALLELISM] = table.options[SINK_PARALLELISM]
+        return replace(table, connector="filesystem", options=options)
+
+    def commit_policies(self, table: TableDescriptor) -> Sequence[CommitPolicy]:
+        if not table.partition_keys:
+            policy_kinds(table, (_METASTORE, SUCCESS_FILE))
+            return ()
+        if KIND not in table.options:
+            table = replace(table, options={**table.options, KIND: _METASTORE})
+        kinds = policy_kinds(table, (_METASTORE, SUCCESS_FILE))
+        storage = self._table.storage
+        assert storage is not None and storage.location, "checked"
+        policies: Mapping[str, CommitPolicy] = {
+            _METASTORE: PartitionsOfHive(
+                self._settings, self._table.database, self._table.name, storage
+            ),
+            SUCCESS_FILE: SuccessFiles.of(table, fs.absolute(storage.location)),
+        }
+        return [policies[policy] for policy in kinds]
+
+
+def _format_options(form: FileForm, table: TableDescriptor) -> dict[str, str]:
+    if form.name != "text":
+        return {"format": form.name}
+    nested = [
+        field.name
+        for field in table.schema.physical_fields
+        if field.data_type.name in ("MAP", "ROW")
+    ]
+    if nested or form.text.escape or form.text.header_lines:
+        reason = f"the column {nested[0]!r} is nested" if nested else "it has escapes or headers"
+        raise SqlError(
+            "text files of such a table can only be read",
+            detail=reason,
+            hint="write to one STORED AS PARQUET",
+        )
+    return {
+        "format": "csv",
+        "csv.field-delimiter": form.text.separators[0],
+        "csv.array-element-delimiter": form.text.separators[1],
+        "csv.null-literal": form.text.null,
+        "csv.disable-quote-character": "true",
+    }

@@ -1,0 +1,101 @@
+"""`sink.buffer-flush.*` of upsert-kafka: of several changes of a row the last one is written."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from flowyarn.common.time import NO_TIMESTAMP
+from flowyarn.io.base import Committer, Sink, SinkWriter, SinkWriterContext
+from flowyarn.records.batch import RecordBatch
+
+
+class LatestRowsSink(Sink):
+    """Holds rows back, the last one of each key, and writes them together.
+
+    Nothing is held back over a checkpoint: so the inner sink's guarantee holds.
+
+    Args:
+        inner: writes them.
+        keys: the positions of the key's columns.
+        max_rows: so many keys are not held back.
+        interval_ms: how long rows are, at most.
+    """
+
+    def __init__(self, inner: Sink, keys: Sequence[int], max_rows: int, interval_ms: int) -> None:
+        self._inner = inner
+        self._keys = tuple(keys)
+        self._max_rows = max_rows
+        self._interval_ms = interval_ms
+        self.two_phase = inner.two_phase
+
+    def create_writer(
+        self, context: SinkWriterContext, recovered: Sequence[Any] = ()
+    ) -> SinkWriter:
+        inner = self._inner.create_writer(context, recovered)
+        return _Writer(inner, context, self._keys, self._max_rows, self._interval_ms)
+
+    def create_committer(self) -> Committer | None:
+        return self._inner.create_committer()
+
+    def check_job(self, configuration: Mapping[str, str]) -> None:
+        self._inner.check_job(configuration)
+
+    def clean_up(self, sink_id: str, known: Sequence[Any], is_later: Callable[[str], bool]) -> None:
+        self._inner.clean_up(sink_id, known, is_later)
+
+
+class _Writer(SinkWriter):
+    def __init__(
+        self,
+        inner: SinkWriter,
+        context: SinkWriterContext,
+        keys: Sequence[int],
+        max_rows: int,
+        interval_ms: int,
+    ) -> None:
+        self._inner = inner
+        self._context = context
+        self._keys = keys
+        self._max_rows = max_rows
+        self._interval_ms = interval_ms
+        self._latest: dict[tuple[Any, ...], tuple[Any, int]] = {}
+        self._watermark = NO_TIMESTAMP
+        self._written_ms = context.clock.now_ms()
+        context.call_later(interval_ms, self._look)
+        self.prepare_commit = inner.prepare_commit  # type: ignore[method-assign]
+        self.snapshot_state = inner.snapshot_state  # type: ignore[method-assign]
+        self.close = inner.close  # type: ignore[method-assign]
+
+    def write_batch(self, batch: RecordBatch, watermark: int) -> None:
+        self._watermark = watermark
+        rows = batch.rows()
+        for row, time in zip(rows, batch.timestamps or [NO_TIMESTAMP] * len(rows), strict=True):
+            self._latest[tuple([row[key] for key in self._keys])] = row, time
+            if len(self._latest) >= self._max_rows:
+                self._write()
+
+    def _write(self) -> None:
+        latest, self._latest = list(self._latest.values()), {}
+        self._written_ms = self._context.clock.now_ms()
+        if latest:
+            times = array("q", [time for _, time in latest])
+            rows = RecordBatch([row for row, _ in latest], None, times)
+            self._inner.write_batch(rows, self._watermark)
+
+    def _look(self) -> None:
+        """Write what was held back for long enough."""
+        due_ms = self._written_ms + self._interval_ms
+        now_ms = self._context.clock.now_ms()
+        if due_ms <= now_ms:
+            self._write()
+            due_ms = now_ms + self._interval_ms
+        self._context.call_later(due_ms - now_ms, self._look)
+
+    def write_watermark(self, timestamp_ms: int) -> None:
+        self._inner.write_watermark(timestamp_ms)
+
+    def flush(self, end_of_input: bool) -> None:
+        self._write()
+        self._inner.flush(end_of_input)

@@ -1,0 +1,57 @@
+"""PyFlink's modules have each other's names, and programs import them from wherever they are found.
+
+    from pyflink.datastream.window import TumblingEventTimeWindows, Time
+    from pyflink.datastream.functions import MapFunction, ValueStateDescriptor
+
+So that such lines work here, those modules look up among all public names what they lack.
+"""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+from flowyarn.missing_modules import no_attribute
+
+#: PyFlink's type variables. Editors insert them when a method is overridden.
+ACC = TypeVar("ACC")
+IN = TypeVar("IN")
+IN1 = TypeVar("IN1")
+IN2 = TypeVar("IN2")
+K = TypeVar("K")
+KEY = TypeVar("KEY")
+OUT = TypeVar("OUT")
+T = TypeVar("T")
+V = TypeVar("V")
+W = TypeVar("W")
+W2 = TypeVar("W2")
+
+__all__ = ["ACC", "IN", "IN1", "IN2", "KEY", "OUT", "K", "T", "V", "W", "W2"]
+
+#: Modules with public names, in the order in which a name is looked for.
+_PUBLIC: Final = (
+    "flowyarn.common",
+    "flowyarn.datastream",
+    "flowyarn.datastream.functions",
+    "flowyarn.datastream.state",
+    "flowyarn.datastream.window",
+    "flowyarn.common.watermark_strategy",
+    "flowyarn.common.typeinfo",
+    "flowyarn.metrics",
+    "flowyarn.datastream.pyflink_exports",
+)
+
+
+def all_names(module_name: str) -> Callable[[str], Any]:
+    """The `__getattr__` of a module that gives every public name."""
+
+    def get(name: str) -> Any:
+        if not name.startswith("_"):
+            for public in _PUBLIC:
+                module = importlib.import_module(public)
+                if name in module.__all__:
+                    return getattr(module, name)
+        no_attribute(module_name, name)
+
+    return get

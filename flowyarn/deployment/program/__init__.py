@@ -1,0 +1,1 @@
+"""Execution of the user's program in the client or in application mode."""

@@ -1,0 +1,133 @@
+"""Main module of the child process that `flow run` and `flow info` start: runs the program.
+
+It stands between the program and its fate: says what Flink's client says when a job is accepted
+and when it ends, shows failures as the user's own, refuses a program that started no job, and on
+Ctrl-C cancels the attached job (`-sae`) or tells how to get back to it.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from collections.abc import Mapping
+from typing import NoReturn
+
+from flowyarn.client.listener import set_listener
+from flowyarn.client.program import end_with_parent
+from flowyarn.datastream.context import CONTEXT_VARIABLE, get_context
+from flowyarn.deployment.program.interrupts import Interrupts
+from flowyarn.deployment.program.runner import TRIAL_VARIABLE, PlanShown, ProgramRun, start_program
+from flowyarn.errors import FlowyarnError, JobError, ProgramError
+from flowyarn.system.error_text import describe, place_in_program, program_traceback
+from flowyarn.system.read_only import enter_read_only_mode_if_requested, warn_about_blocked_effects
+from flowyarn.system.standard_streams import say
+from flowyarn.system.termination import Terminated
+from flowyarn.system.uncaught import reader_left
+
+#: The target that starts a new cluster for the job.
+PER_JOB = "yarn-per-job"
+
+#: The exit code that shells report for a process which was ended by Ctrl-C.
+EXIT_INTERRUPTED = 130
+
+
+def main() -> int:
+    """Run the program that FLOWYARN_PROGRAM names; the exit code."""
+    command = end_with_parent()
+    enter_read_only_mode_if_requested()
+    context = get_context()
+    os.environ.pop(CONTEXT_VARIABLE, None)
+    run = ProgramRun.from_environment(context)
+    run.command = command
+    set_listener(run)
+    Interrupts().install()
+    per_job = context.target == PER_JOB and run.plan_only is None
+    reported: FlowyarnError | None = None
+    try:
+        # `run_program` has started this process with SIGINT blocked.
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
+        if per_job:
+            _begin_early(context.configuration)
+        start_program(run)
+    except PlanShown as shown:
+        return shown.exit_code
+    except Terminated:
+        run.interrupted(wished=False)
+        return EXIT_INTERRUPTED
+    except KeyboardInterrupt:
+        run.interrupted()
+        return EXIT_INTERRUPTED
+    except SystemExit as end:
+        if end.code is not None:
+            # Even with 0 no job was started: the program may have printed its `--help`.
+            return _exit_code(end)
+    except FlowyarnError as error:
+        reported = error
+        if not isinstance(error, JobError):
+            place_in_program(error)
+        if not reader_left(error):
+            say(describe(error, verbose=run.verbose))
+        return error.exit_code
+    # A program may raise anything; it is shown as the program's own error.
+    except BaseException as error:
+        if not reader_left(error):
+            say(program_traceback(error))
+        return 1
+    finally:
+        run.close()
+        if TRIAL_VARIABLE not in os.environ:  # a rehearsal reports them as an error
+            warn_about_blocked_effects(reported)
+        if per_job:
+            _abandon()
+    if not (run.job_ids or run.has_built):
+        say(describe(_no_job(run)))
+        return 1
+    return 0
+
+
+def _begin_early(configuration: Mapping[str, str]) -> None:
+    """Have a cluster on YARN prepared while main() runs; warnings and errors come with the job."""
+    from flowyarn.deployment.yarn.preparation import begin
+
+    begin(configuration)
+
+
+def _abandon() -> None:
+    from flowyarn.deployment.yarn.preparation import abandon
+
+    abandon()
+
+
+def _exit_code(end: SystemExit) -> int:
+    """As Python itself treats what `sys.exit` was given."""
+    if isinstance(end.code, int):
+        return end.code
+    say(str(end.code))
+    return 1
+
+
+def _no_job(run: ProgramRun) -> ProgramError:
+    refused = run.context.refused
+    if refused is not None:
+        return ProgramError(
+            f"the program {run.target} started no job: it caught the error of its execute()",
+            detail=str(refused),
+        )
+    what = "no plan was made" if run.plan_only else "it ended without having started a job"
+    return ProgramError(
+        f"the program {run.target} never called execute()",
+        detail=what,
+        hint="end it with env.execute(), execute_async() or execute_and_collect(); a program "
+        'that only does so under `if __name__ == "__main__"` must be run as a script',
+    )
+
+
+def _run() -> NoReturn:
+    code = main()
+    sys.stdout.flush()
+    sys.exit(code)
+
+
+if __name__ == "__main__":
+    _run()

@@ -1,0 +1,106 @@
+"""A program's job, built and left in a file: what `flow apply` compares before it submits it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol
+
+from flowyarn.client.job import build_job
+from flowyarn.common.completable_future import CompletableFuture
+from flowyarn.common.job_client import JobClient, JobProgress
+from flowyarn.common.job_execution_result import JobExecutionResult
+from flowyarn.common.job_id import JobID
+from flowyarn.common.job_status import JobStatus
+from flowyarn.datastream.executor import find_executor
+from flowyarn.errors import ProgramError
+from flowyarn_engine.graph import build_stream_graph
+from flowyarn_engine.graph.job_file import write_job
+
+if TYPE_CHECKING:
+    from flowyarn.client.packaging.file_store import FileStore
+    from flowyarn.datastream.executor import Pipeline
+
+
+class SessionExecutor(Protocol):
+    """An executor of jobs for a cluster that runs already."""
+
+    def file_store(self, configuration: Mapping[str, str]) -> FileStore | None:
+        """Where large files go that the cluster's machines can read; None: with the job."""
+        ...
+
+
+class JobFileExecutor:
+    """Builds the one job of a program for a cluster, and writes it into a file.
+
+    Args:
+        path: of the file (`graph.job_file`); there is none yet.
+        target: the cluster's `execution.target`.
+    """
+
+    def __init__(self, path: Path, target: str) -> None:
+        self._path = path
+        self._target = target
+
+    def submit(self, pipeline: Pipeline, *, attached: bool) -> JobClient:
+        """See JobExecutor; the job does not start."""
+        if self._path.exists():
+            raise ProgramError(
+                "the program starts a second job",
+                detail="an entry of jobs.yaml stands for one",
+                hint="let the program's arguments (`args`) say which job it starts, and write an "
+                "entry for each; INSERTs of SQL become one job in EXECUTE STATEMENT SET",
+            )
+        executor: Any = find_executor(self._target)
+        session: SessionExecutor = executor
+        store = session.file_store(pipeline.configuration)
+        built = build_job(pipeline, embedded=False, store=store)
+        write_job(self._path, built.graph, built.blobs)
+        return _UnstartedJob(built.graph.job_id)
+
+    def plan(self, pipeline: Pipeline) -> str:
+        """See JobExecutor."""
+        return build_stream_graph(pipeline).plan_json()
+
+
+class _UnstartedJob(JobClient):
+    """A job that is not submitted yet: nothing but its id can be had."""
+
+    def __init__(self, job_id: str) -> None:
+        self._job_id = JobID(job_id)
+
+    def get_job_id(self) -> JobID:
+        return self._job_id
+
+    def get_job_status(self) -> CompletableFuture[JobStatus]:
+        _refuse("its status")
+
+    def cancel(self) -> CompletableFuture[None]:
+        _refuse("its end")
+
+    def stop_with_savepoint(
+        self, advance_to_end_of_event_time: bool, savepoint_directory: str | None = None
+    ) -> CompletableFuture[str]:
+        _refuse("a savepoint")
+
+    def trigger_savepoint(self, savepoint_directory: str | None = None) -> CompletableFuture[str]:
+        _refuse("a savepoint")
+
+    def get_accumulators(self) -> CompletableFuture[dict[str, Any]]:
+        _refuse("its accumulators")
+
+    def get_job_execution_result(self) -> CompletableFuture[JobExecutionResult]:
+        _refuse("its end")
+
+    def collect(self, operator_id: str) -> Iterator[Any]:
+        _refuse("its results")
+
+    def progress(self) -> JobProgress:
+        _refuse("its progress")
+
+
+def _refuse(what: str) -> NoReturn:
+    raise ProgramError(
+        f"the program waits for {what}, but `flow apply` starts the job when the program has ended",
+        hint="write results into a sink, and end the program with execute() or execute_async()",
+    )

@@ -1,0 +1,37 @@
+"""A file of SQL as a program: `flow run totals.sql`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from flowyarn.errors import SqlError
+from flowyarn.table import EnvironmentSettings, TableEnvironment
+from flowyarn.table.session.executor import Statements
+from flowyarn.table.sql.nodes import Insert, Node, Show, StatementSet, StopJob
+from flowyarn.table.sql.statements import parse_statements
+from flowyarn.table.sql.tokens import SqlText
+
+
+def run_sql_file(path: str) -> None:
+    """Execute the statements of a file, one after the other; queries print their rows.
+
+    Raises:
+        SqlError: a statement is wrong; names file, line and column.
+    """
+    text = Path(path).read_text(encoding="utf-8")
+    statements = Statements(TableEnvironment.create(EnvironmentSettings.in_streaming_mode()))
+    source = SqlText(text)
+    try:
+        for node in parse_statements(text):
+            _refuse_jobs_of_others(node)
+            result = statements.run(node, source)
+            if result.fields and not isinstance(node, Insert | StatementSet):
+                result.print()
+    except SqlError as error:
+        error.message = f"{path}: {error.message}"
+        raise
+
+
+def _refuse_jobs_of_others(node: Node) -> None:
+    if isinstance(node, StopJob) or (isinstance(node, Show) and node.what == "JOBS"):
+        raise SqlError("SHOW JOBS and STOP JOB are for `flow sql`, not for a program")

@@ -1,0 +1,79 @@
+"""Rows in files of Avro, whose schema is made of the table's columns as that of messages is.
+
+Each file says how it was written: columns are found by their names in it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+from typing import Any, BinaryIO
+
+from flowyarn.common.serialization import BulkWriter, RowDataBulkWriterFactory
+from flowyarn.common.typeinfo import TypeInformation
+from flowyarn.errors import InputError
+from flowyarn.formats.avro.files import AvroBulkWriters, AvroReaderFormat
+from flowyarn.formats.avro.rows import RecordMaker, RowMaker, schema_of
+from flowyarn.formats.avro.schema import AvroSchema
+from flowyarn.io.base import SourceReaderContext
+from flowyarn.io.file_format import FileSplit
+from flowyarn.io.file_source import StreamFormat
+from flowyarn.io.source_reader import ConvertingReader, SplitReader
+from flowyarn.records.batch import RecordBatch
+from flowyarn.records.data_types import DataTypes, RowField
+
+
+class AvroRowFormat(StreamFormat):
+    """Reads Rows.
+
+    Raises (when the job runs):
+        InputError: a value does not fit its column.
+    """
+
+    def __init__(self, fields: Sequence[RowField]) -> None:
+        self._fields = tuple(fields)
+
+    def open(self, split: FileSplit, context: SourceReaderContext) -> SplitReader[FileSplit]:
+        maker, row_type = RowMaker(self._fields), self.get_produced_type()
+
+        def convert(records: RecordBatch) -> RecordBatch:
+            try:
+                rows = maker.rows(records.rows())
+            except ValueError as error:
+                raise InputError(f"{split.path} does not fit the table: {error}") from error
+            return RecordBatch.from_rows(rows, type_info=row_type, private=True)
+
+        return ConvertingReader(AvroReaderFormat(None).open(split, context), convert)
+
+    def get_produced_type(self) -> TypeInformation:
+        return DataTypes.ROW(list(self._fields)).to_type_info()
+
+
+class AvroRowWriters(RowDataBulkWriterFactory):
+    """Makes writers of Rows."""
+
+    by_rows = True
+
+    def __init__(self, fields: Sequence[RowField]) -> None:
+        super().__init__(DataTypes.ROW(list(fields)).to_type_info())
+        self._fields = tuple(fields)
+        schema = AvroSchema.parse_string(json.dumps(schema_of(fields)))
+        self._records = AvroBulkWriters.for_generic_record(schema)
+
+    def create(self, stream: BinaryIO, type_info: TypeInformation) -> BulkWriter:
+        return _Writer(self._records.create(stream, type_info), self._fields)
+
+    def join(self, files: Iterable[BinaryIO], stream: BinaryIO) -> None:
+        self._records.join(files, stream)
+
+
+class _Writer(BulkWriter):
+    def __init__(self, records: BulkWriter, fields: Sequence[RowField]) -> None:
+        self._records = records
+        self._record = RecordMaker(fields)
+
+    def write_rows(self, rows: list[Any]) -> None:
+        self._records.write_rows(list(map(self._record, rows)))
+
+    def finish(self) -> None:
+        self._records.finish()

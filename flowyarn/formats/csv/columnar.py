@@ -1,0 +1,62 @@
+"""Many lines of CSV at once as Arrow columns, where they are plain; see `json_columns`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from flowyarn.common.typeinfo import BasicType, BasicTypeInfo, RowTypeInfo
+from flowyarn.formats.json.columnar import MESSAGES_MIN
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+#: Types whose texts Arrow either reads as the row schema does, or refuses.
+_PLAIN: Final = frozenset({BasicType.STRING, BasicType.INT, BasicType.LONG, BasicType.DOUBLE})
+
+
+def is_plain(type_info: RowTypeInfo) -> bool:
+    """Whether records of this type can be read here."""
+    return all(
+        isinstance(field_type, BasicTypeInfo) and field_type._basic_type in _PLAIN
+        for field_type in type_info.get_field_types()
+    )
+
+
+def columns_of_csv(
+    messages: Sequence[bytes], type_info: RowTypeInfo, delimiter: str, quote: str | None
+) -> pa.RecordBatch | None:
+    """One row a message, in order; None where a message is not plain, or none at all."""
+    import pyarrow as pa
+    from pyarrow import csv
+
+    from flowyarn.records.arrow import arrow_schema
+
+    if len(messages) < MESSAGES_MIN or not all(messages):
+        return None
+    text = b"\n".join(messages)
+    odd = b"\r" in text or text.count(b"\n") != len(messages) - 1
+    # These texts are read row by row: Arrow accepts hexadecimal numbers, and takes empty texts for
+    # missing numbers.
+    if odd or (quote and quote.encode() in text) or b"0x" in text or b"0X" in text:
+        return None
+    schema = arrow_schema(type_info)
+    try:
+        table = csv.read_csv(
+            pa.py_buffer(text),
+            csv.ReadOptions(column_names=schema.names, use_threads=False, block_size=len(text) + 1),
+            csv.ParseOptions(
+                delimiter=delimiter, quote_char=False, escape_char=False, ignore_empty_lines=False
+            ),
+            csv.ConvertOptions(
+                column_types={field.name: field.type for field in schema},
+                null_values=[],
+                strings_can_be_null=False,
+            ),
+        )
+    except pa.ArrowInvalid:
+        return None
+    columns = table.combine_chunks().to_batches()
+    if table.num_rows != len(messages) or len(columns) != 1:
+        return None
+    return columns[0].cast(schema)

@@ -1,0 +1,469 @@
+"""CSV files as columns: blocks of whole records, parsed by Arrow. Nothing here runs per record.
+
+A record ends with a newline that is not inside quotes. Where a block has no quotes, that is its
+last newline; else the places of the quotes tell (`last_record_end`). From the middle of a file
+nobody knows whether a newline is inside quotes, so a file with quotes is not cut into splits.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from flowyarn.common.typeinfo import Types
+from flowyarn.errors import InputError
+from flowyarn.formats.csv.schema import CsvColumn, CsvSchema
+from flowyarn.io.base import SourceReaderContext
+from flowyarn.io.file_format import (
+    BLOCK_BYTES,
+    LINE_BYTES_MAX,
+    FileSplit,
+    FileSplitReader,
+    LineBlocks,
+    line_at,
+)
+from flowyarn.io.filesystems import is_local, open_input, reading
+from flowyarn.io.source_reader import Block
+from flowyarn.records.batch import RecordBatch
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+#: An error shows this much of a corrupt line.
+SHOWN_CHARS: Final = 200
+
+_WHOLE: Final = r"^\s*[+-]?\d+\s*$"
+_DECIMAL: Final = r"^\s*[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?\s*$"
+
+_COMMENT = re.compile(rb"^#.*\n?", re.MULTILINE)
+
+
+def can_split(path: str, schema: CsvSchema) -> bool:
+    """Whether every newline of the file ends a record: it has no quotes (and no escapes) in it."""
+    signs = [sign.encode() for sign in (schema.quote_char, schema.escape_char) if sign is not None]
+    if not signs:
+        return True
+    if not is_local(path):
+        # On a remote file system a search for quotes would cost as much as reading the file.
+        return False
+    with reading(path), open_input(path) as file:
+        while data := file.read(BLOCK_BYTES):
+            if any(sign in data for sign in signs):
+                return False
+    return True
+
+
+class RecordBlocks(LineBlocks):
+    """Blocks of a split that end where a record ends."""
+
+    def __init__(self, split: FileSplit, schema: CsvSchema) -> None:
+        super().__init__(split)
+        self._schema = schema
+        self._signs = [
+            sign.encode() for sign in (schema.quote_char, schema.escape_char) if sign is not None
+        ]
+        self._left = b""
+
+    def next(self) -> tuple[bytes, bool]:
+        """The next block of whole records, and whether it is the last."""
+        left, self._left = self._left, b""
+        while True:
+            data, finished = super().next()
+            # The rest of the last block is not counted in `position`, so it is simply put in front.
+            block = left + data if left else data
+            if finished or not any(sign in block for sign in self._signs):
+                break
+            cut = last_record_end(block, self._schema)
+            if cut:
+                self._left = block[cut:]
+                block = block[:cut]
+                break
+            left = block
+            if len(left) > LINE_BYTES_MAX:
+                raise InputError(
+                    f"{self._path} has a record of more than {LINE_BYTES_MAX >> 20} MiB",
+                    detail=f"it begins at byte {self.position - len(left)}",
+                    hint="is a closing quote missing?",
+                )
+        return block, finished
+
+    @property
+    def consumed(self) -> int:
+        """Where the next block begins."""
+        return self.position - len(self._left)
+
+
+def last_record_end(data: bytes, schema: CsvSchema) -> int:
+    """Behind the last newline of `data` that is not inside quotes; 0 where there is none.
+
+    `data` begins with a record.
+    """
+    quote = schema.quote_char.encode() if schema.quote_char else b""
+    escape = schema.escape_char.encode() if schema.escape_char else b""
+    quoted = _quoted_ranges(data, quote, escape, schema.column_separator.encode())
+    cut = data.rfind(b"\n")
+    for start, end in reversed(quoted):
+        if cut > end:
+            cut = _unescaped(data, cut, end, escape)
+            if cut > end:
+                return cut + 1
+        if cut >= start:
+            cut = data.rfind(b"\n", 0, start)
+    return _unescaped(data, cut, -1, escape) + 1
+
+
+def _unescaped(data: bytes, cut: int, least: int, escape: bytes) -> int:
+    """The last newline at or before `cut` that is not escaped; may be before `least`."""
+    while escape and cut > least and cut > 0 and data[cut - 1 : cut] == escape:
+        cut = data.rfind(b"\n", 0, cut)
+    return cut
+
+
+def _quoted_ranges(
+    data: bytes, quote: bytes, escape: bytes, separator: bytes
+) -> list[tuple[int, int]]:
+    """(first quote, last quote) of every quoted value that has a newline in it."""
+    if not quote or quote not in data:
+        return []
+    import numpy as np
+
+    block = np.frombuffer(data, np.uint8)
+    places = np.flatnonzero(block == quote[0])
+    if not (escape and escape in data):
+        # Usually quotes come in pairs: at the beginning and the end of a value, and two in the
+        # middle for one. Then each pair encloses a quoted value or a part of one.
+        starts, ends = places[0::2], places[1::2]
+        allowed = np.array([separator[0], 10, 13, quote[0]], np.uint8)
+        before = np.where(starts > 0, block[starts - 1], np.uint8(10))
+        behind = ends + 1
+        after = np.where(behind < len(block), block[np.minimum(behind, len(block) - 1)], 10)
+        if np.isin(before, allowed).all() and np.isin(after, allowed).all():
+            newlines = np.flatnonzero(block == 10)
+            if len(ends) < len(starts):
+                ends = np.append(ends, len(block))
+            inside = np.searchsorted(newlines, ends) > np.searchsorted(newlines, starts)
+            return list(zip(starts[inside].tolist(), ends[inside].tolist(), strict=True))
+    return _walk(data, places.tolist(), escape, separator)
+
+
+def _walk(data: bytes, places: list[int], escape: bytes, separator: bytes) -> list[tuple[int, int]]:
+    """The same, value by value: a quote in the middle of a value that is not quoted is a sign."""
+    opening = separator + b"\r\n"
+    ranges: list[tuple[int, int]] = []
+    start = -1
+    skip = -1
+    for index, place in enumerate(places):
+        if place == skip or (escape and place and data[place - 1 : place] == escape):
+            continue
+        if start < 0:
+            if place == 0 or data[place - 1] in opening:
+                start = place
+        elif index + 1 < len(places) and places[index + 1] == place + 1:
+            skip = place + 1
+        else:
+            if b"\n" in data[start:place]:
+                ranges.append((start, place))
+            start = -1
+    if start >= 0:
+        ranges.append((start, len(data)))
+    return ranges
+
+
+class CsvReader(FileSplitReader):
+    """Reads one split of a CSV file."""
+
+    def __init__(
+        self,
+        split: FileSplit,
+        context: SourceReaderContext,
+        schema: CsvSchema,
+        ignores_errors: bool = False,
+    ) -> None:
+        super().__init__(split, context)
+        self._schema = schema
+        self._ignores_errors = ignores_errors
+        self._type = schema.get_type_info()
+        self._blocks: RecordBlocks | None = None
+        self._at_start = split.start == 0 and split.position is None
+
+    def fetch(self) -> Block:
+        """The next block as columns."""
+        if self._blocks is None:
+            self._blocks = RecordBlocks(self.split, self._schema)
+            self._parser = CsvParser(self._schema, self.split.path)
+        position = self._blocks.consumed
+        data, finished = self._blocks.next()
+        if self._schema.further_line_end is not None:
+            data = data.replace(self._schema.further_line_end.encode(), b"\n")
+        if self._at_start and data:
+            self._at_start = False
+            header = self._header_bytes(data)
+            data = data[header:]
+            position += header
+        batch = None
+        if data:
+            if self._ignores_errors:
+                columns = self._parser.parse_what_fits(data)
+            else:
+                columns = self._parser.parse(data, position)
+            if columns.num_rows:
+                batch = RecordBatch.from_columns(columns, self._type)
+        return Block(batch, self._blocks.consumed, finished)
+
+    def _header_bytes(self, data: bytes) -> int:
+        """How long the lines at the beginning of the file are that are no records."""
+        schema = self._schema
+        end = 0
+        while schema.allow_comments and data.startswith(b"#", end):
+            end = data.find(b"\n", end) + 1 or len(data)
+        if schema.use_header:
+            first = end
+            end = data.find(b"\n", end) + 1 or len(data)
+            if schema.strict_headers:
+                self._check_header(data[first:end].decode(errors="replace").rstrip("\r\n"))
+        if schema.skip_first_data_row:
+            end = data.find(b"\n", end) + 1 or len(data)
+        return end
+
+    def _check_header(self, line: str) -> None:
+        quote = self._schema.quote_char or ""
+        names = [name.strip().strip(quote) for name in line.split(self._schema.column_separator)]
+        if names != self._schema.names:
+            raise InputError(
+                f"the header of {self.split.path} is not that of the schema",
+                detail=f"header: {line[:SHOWN_CHARS]}\n"
+                f"schema: {self._schema.column_separator.join(self._schema.names)}",
+            )
+
+    def close(self) -> None:
+        if self._blocks is not None:
+            self._blocks.close()
+
+
+class CsvParser:
+    """Makes columns of whole CSV records.
+
+    Args:
+        path: named in errors.
+    """
+
+    def __init__(self, schema: CsvSchema, path: str) -> None:
+        import pyarrow as pa
+        from pyarrow import csv
+
+        from flowyarn.records.arrow import arrow_schema
+
+        self._schema = schema
+        self._path = path
+        self._result = arrow_schema(schema.get_type_info())
+        self._names = schema.names
+        types = {}
+        for column, field in zip(schema.columns, self._result, strict=True):
+            later = column.separator is not None or column.decimal is not None
+            wide = pa.float64() if field.type == pa.float32() else field.type
+            if column.type_info == Types.INSTANT():
+                wide = pa.timestamp("ns", "UTC")
+            types[column.name] = pa.string() if later else wide
+        self._types = types
+        self._times = {name: one for name, one in types.items() if pa.types.is_timestamp(one)}
+        self._parse_options = csv.ParseOptions(
+            delimiter=schema.column_separator,
+            quote_char=schema.quote_char or False,
+            escape_char=schema.escape_char or False,
+            newlines_in_values=schema.quote_char is not None or schema.escape_char is not None,
+        )
+
+    def parse(self, data: bytes, position: int) -> pa.RecordBatch:
+        """The records in `data`, which begins at byte `position` of the file.
+
+        Raises:
+            InputError: a line is not a record of the schema; it is named and shown.
+        """
+        import pyarrow as pa
+
+        if self._schema.allow_comments and b"#" in data:
+            data = _COMMENT.sub(b"", data)
+        try:
+            return self._columns(data)
+        except pa.ArrowInvalid as error:
+            raise self._error(data, position, error) from error
+
+    def parse_what_fits(self, data: bytes) -> pa.RecordBatch:
+        """The records in `data`, without those that are none of the schema.
+
+        What cannot be parsed as a whole is halved, down to the single record.
+        """
+        import pyarrow as pa
+
+        if self._schema.allow_comments and b"#" in data:
+            data = _COMMENT.sub(b"", data)
+        left, parsed = [data], []
+        while left:
+            part = left.pop()
+            try:
+                parsed.append(self._columns(part))
+            except pa.ArrowInvalid:
+                cut = self._middle(part)
+                if cut < len(part):
+                    left += [part[cut:], part[:cut]]
+        batches = pa.Table.from_batches(parsed, self._result).combine_chunks().to_batches()
+        return batches[0] if batches else pa.RecordBatch.from_pylist([], schema=self._result)
+
+    def _middle(self, data: bytes) -> int:
+        """Where a record ends, near the middle; the end of `data` if it is a single one."""
+        half = len(data) // 2
+        while half < len(data):
+            cut = last_record_end(data[:half], self._schema)
+            if cut:
+                return cut
+            half = data.find(b"\n", half) + 1 or len(data)
+        return len(data)
+
+    def _columns(self, data: bytes) -> pa.RecordBatch:
+        import pyarrow as pa
+
+        from flowyarn.records.arrow import cast_column
+
+        if not data.strip(b"\r\n"):
+            return pa.RecordBatch.from_pylist([], schema=self._result)
+        try:
+            table = self._read(data, self._types)
+        except pa.ArrowInvalid:
+            if self._schema.allow_further_columns:
+                data = _without_further_columns(data, self._schema)
+            elif not self._times:
+                raise
+            table = self._read_with_spaces(data)
+        arrays: list[Any] = []
+        for column, field, chunked in zip(
+            self._schema.columns, self._result, table.columns, strict=True
+        ):
+            array = chunked.chunk(0) if chunked.num_chunks == 1 else chunked.combine_chunks()
+            if column.separator is not None:
+                array = _split_arrays(array, column.separator, field.type)
+            elif column.type_info in (Types.BIG_DEC(), Types.BIG_INT()):
+                array = _big_numbers(array, column)
+            elif column.type_info == Types.INSTANT():
+                array = _instants(array, field.type)
+            elif array.type != field.type:
+                array = cast_column(array, field.type)
+            arrays.append(array)
+        return pa.RecordBatch.from_arrays(arrays, names=self._names)
+
+    def _read(self, data: bytes, types: Mapping[str, pa.DataType]) -> pa.Table:
+        import pyarrow as pa
+        from pyarrow import csv
+
+        null_value = self._schema.null_value
+        return csv.read_csv(
+            pa.py_buffer(data),
+            csv.ReadOptions(column_names=self._names, use_threads=False, block_size=len(data) + 1),
+            self._parse_options,
+            csv.ConvertOptions(
+                column_types=types,
+                null_values=["" if null_value is None else null_value],
+                strings_can_be_null=null_value is not None,
+                quoted_strings_can_be_null=False,
+            ),
+        )
+
+    def _read_with_spaces(self, data: bytes) -> pa.Table:
+        """Timestamps may have spaces around them, as in Flink; Arrow takes only numbers so."""
+        import pyarrow as pa
+        import pyarrow.compute as pc
+
+        table = self._read(data, {**self._types, **dict.fromkeys(self._times, pa.string())})
+        for name, time_type in self._times.items():
+            texts = table[name]
+            if self._schema.null_value is None:
+                texts = pc.if_else(pc.equal(texts, ""), None, texts)
+            index = self._names.index(name)
+            table = table.set_column(index, name, pc.utf8_trim_whitespace(texts).cast(time_type))
+        return table
+
+    def _error(self, data: bytes, position: int, error: Exception) -> InputError:
+        """Find the line that cannot be parsed."""
+        import pyarrow as pa
+
+        lines = data.splitlines(keepends=True)
+        # A binary search: the first `low` lines can be parsed, the first `high` cannot.
+        low, high = 0, len(lines)
+        reason = str(error)
+        while high - low > 1:
+            middle = (low + high) // 2
+            try:
+                self._columns(b"".join(lines[:middle]))
+                low = middle
+            except pa.ArrowInvalid as found:
+                high, reason = middle, str(found)
+        offset = position + sum(map(len, lines[: high - 1]))
+        text = lines[high - 1].decode(errors="replace").rstrip("\r\n")
+        if len(text) > SHOWN_CHARS:
+            text = text[:SHOWN_CHARS] + "..."
+        return InputError(
+            f"{self._path}: {line_at(self._path, offset)} is not a record of the declared columns",
+            detail=f"line: {text}\nexpected: {self._schema}\nreason: {reason}",
+            hint="correct the line, or declare the columns as they are",
+        )
+
+
+def _without_further_columns(data: bytes, schema: CsvSchema) -> bytes:
+    """Records with as many columns as the schema has, at most: Arrow cannot leave others out."""
+    between = re.escape(schema.column_separator)
+    value = rf"[^{between}\r\n]*"
+    if schema.quote_char is not None:
+        quote = re.escape(schema.quote_char)
+        value = f"(?:{quote}[^{quote}]*{quote})*{value}"
+    record = f"^({value}(?:{between}{value}){{0,{len(schema) - 1}}})(?:{between}{value})*"
+    return re.sub(record.encode(), rb"\1", data, flags=re.MULTILINE)
+
+
+def _split_arrays(texts: pa.Array, separator: str, list_type: pa.DataType) -> pa.Array:
+    """Texts as lists of what stands between separators; the empty text is an empty list."""
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    from flowyarn.records.arrow import cast_column
+
+    if not separator:
+        offsets = pa.array(range(len(texts) + 1), pa.int32())
+        parts = pa.ListArray.from_arrays(offsets, texts)
+    else:
+        parts = pc.split_pattern(texts, separator)
+        if pc.any(pc.equal(texts, "")).as_py():
+            lists = parts.to_pylist()
+            parts = pa.array([None if one is None else [] if one == [""] else one for one in lists])
+    wide = pa.list_(pa.float64()) if list_type.value_type == pa.float32() else list_type
+    return cast_column(parts.cast(wide), list_type)
+
+
+def _instants(array: pa.Array, kind: pa.DataType) -> pa.Array:
+    """Moments with a zone in the form that columns have of Instants."""
+    import numpy as np
+    import pyarrow as pa
+
+    since_epoch_ns = array.cast(pa.int64()).fill_null(0).to_numpy(zero_copy_only=False)
+    seconds, nanos = np.divmod(since_epoch_ns, 1_000_000_000)
+    parts = [pa.array(seconds), pa.array(nanos.astype(np.int32))]
+    return pa.StructArray.from_arrays(parts, fields=list(kind), mask=array.is_null())
+
+
+def _big_numbers(texts: pa.Array, column: CsvColumn) -> pa.Array:
+    """Texts as decimals, rounded half up as Flink does; unbounded numbers stay texts."""
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    texts = pc.if_else(pc.equal(texts, ""), None, texts)
+    if column.decimal is None:
+        whole = column.type_info == Types.BIG_INT()
+        numbers = pc.match_substring_regex(texts, _WHOLE if whole else _DECIMAL)
+        if pc.any(pc.invert(numbers)).as_py():
+            wrong = texts.filter(pc.invert(numbers))[0].as_py()
+            raise pa.ArrowInvalid(f"column {column.name}: invalid number {wrong!r}")
+        return texts
+    precision, scale = column.decimal
+    # Further decimal places are read first and then rounded; 256 bits hold 76 digits.
+    wide = pc.cast(texts, pa.decimal256(76, max(scale, 18) + 18))
+    rounded = pc.round(wide, scale, round_mode="half_towards_infinity")
+    return rounded.cast(pa.decimal256(76, scale)).cast(pa.decimal128(precision, scale))

@@ -1,0 +1,148 @@
+"""Columns as CSV text, written as Flink (that is, Jackson) writes it. Nothing runs per record.
+
+A text is quoted where it is longer than 24 characters or has a character that sorts before or with
+the largest of the special ones (separator, quote, escape, line end): Jackson's quick test, kept so
+that files compare equal. Inside it quotes, and escapes, are doubled.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
+
+from flowyarn.common.serialization import BulkWriter, RowDataBulkWriterFactory
+from flowyarn.formats.csv.schema import CsvColumn, CsvSchema
+from flowyarn.io.filesystems import copy_all
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+#: Texts longer than this are quoted without a search for special characters.
+UNQUOTED_CHARS_MAX: Final = 24
+
+
+def needs_quotes_from(schema: CsvSchema) -> str:
+    """The first character that is harmless: texts with smaller ones are quoted."""
+    special = [schema.column_separator, "\r", *schema.line_separator]
+    special += [sign for sign in (schema.quote_char, schema.escape_char) if sign is not None]
+    return chr(max(map(ord, special)) + 1)
+
+
+class CsvBulkWriterFactory(RowDataBulkWriterFactory):
+    """Writes records of a schema's columns."""
+
+    def __init__(self, schema: CsvSchema) -> None:
+        super().__init__(schema.get_type_info())
+        self._schema = schema
+
+    def create(self, stream: BinaryIO, type_info: Any) -> BulkWriter:
+        return CsvBulkWriter(stream, self._schema)
+
+    def join(self, files: Iterable[BinaryIO], stream: BinaryIO) -> None:
+        """Write the lines of all files into one; its header once."""
+        header = len(_header(self._schema))
+        for index, file in enumerate(files):
+            if index:
+                file.seek(header)
+            copy_all(file, stream)
+
+
+def _header(schema: CsvSchema) -> bytes:
+    if not schema.use_header:
+        return b""
+    return (schema.column_separator.join(schema.names) + schema.line_separator).encode()
+
+
+class CsvBulkWriter(BulkWriter):
+    """Writes one file."""
+
+    def __init__(self, stream: BinaryIO, schema: CsvSchema) -> None:
+        self._stream = stream
+        self._schema = schema
+        self._quote_if = f"[\\x00-{re.escape(chr(ord(needs_quotes_from(schema)) - 1))}]"
+        stream.write(_header(schema))
+
+    def write_batch(self, batch: pa.RecordBatch) -> None:
+        import pyarrow as pa
+        import pyarrow.compute as pc
+
+        if not batch.num_rows:
+            return
+        schema = self._schema
+        texts = [
+            self._texts(column, array)
+            for column, array in zip(schema.columns, batch.columns, strict=True)
+        ]
+        lines = pc.binary_join_element_wise(*texts, schema.column_separator)
+        lines = pc.binary_join_element_wise(lines, "", schema.line_separator)
+        # An Arrow column stores its texts one behind the other, so its buffer is the file's
+        # content.
+        lines = lines.cast(pa.large_string())
+        _, offsets, data = lines.buffers()
+        first, last = (
+            pa.Array.from_buffers(pa.int64(), len(lines) + 1, [None, offsets], offset=lines.offset)
+            .take([0, len(lines)])
+            .to_pylist()
+        )
+        self._stream.write(data.slice(first, last - first).to_pybytes())
+
+    def _texts(self, column: CsvColumn, array: pa.Array) -> pa.Array:
+        import pyarrow as pa
+        import pyarrow.compute as pc
+
+        if column.separator is not None:
+            parts = array.cast(pa.list_(pa.string()))
+            texts = pc.binary_join(parts, column.separator)
+            texts = self._quoted(texts)
+        elif pa.types.is_floating(array.type):
+            texts = java_floats(array)
+        elif pa.types.is_string(array.type) and column.decimal is None:
+            texts = self._quoted(array)
+        else:
+            texts = array.cast(pa.string())
+        if texts.null_count:
+            texts = pc.fill_null(texts, self._schema.null_value or "")
+        return texts
+
+    def _quoted(self, texts: pa.Array) -> pa.Array:
+        import pyarrow.compute as pc
+
+        quote, escape = self._schema.quote_char, self._schema.escape_char
+        if quote is None:
+            return texts
+        long = pc.greater(pc.utf8_length(texts), UNQUOTED_CHARS_MAX)
+        unsafe = pc.or_(long, pc.match_substring_regex(texts, self._quote_if))
+        if not pc.any(unsafe).as_py():
+            return texts
+        inner = texts
+        if escape is not None:
+            inner = pc.replace_substring(inner, escape, escape * 2)
+        inner = pc.replace_substring(inner, quote, quote * 2)
+        return pc.if_else(unsafe, pc.binary_join_element_wise(quote, inner, quote, ""), texts)
+
+    def finish(self) -> None:
+        """A CSV file has no end of its own."""
+
+
+def java_floats(array: pa.Array) -> pa.Array:
+    """Numbers as Java prints them: `1.0`, `1.0E10`."""
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    texts = array.cast(pa.string())
+    size = pc.abs(array)
+    # In this range Java writes plain decimals, as Arrow does; only whole numbers lack the ".0".
+    common = pc.or_(
+        pc.and_(pc.greater_equal(size, 0.001), pc.less(size, 1e7)), pc.equal(array, 0.0)
+    )
+    whole = pc.and_(common, pc.invert(pc.match_substring(texts, ".")))
+    texts = pc.if_else(whole, pc.binary_join_element_wise(texts, ".0", ""), texts)
+    rare = pc.fill_null(pc.invert(common), False)
+    if pc.any(rare).as_py():
+        from flowyarn.common.java_format import java_float
+
+        single = pa.types.is_float32(array.type)
+        values = [java_float(value, single) for value in array.filter(rare).to_pylist()]
+        texts = pc.replace_with_mask(texts, rare, pa.array(values, pa.string()))
+    return texts

@@ -1,0 +1,196 @@
+"""What a Hive Metastore has, as its Thrift interface numbers it; only what is used here."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from flowyarn.hadoop.metastore.thrift import (
+    BOOL,
+    I32,
+    I64,
+    TEXT,
+    TEXTS,
+    Struct,
+    list_of,
+    numbered,
+    struct_of,
+)
+
+
+@dataclass
+class Column(Struct):
+    """A column; `type` is as Hive writes it."""
+
+    name: str = numbered(1, TEXT)
+    type: str = numbered(2, TEXT)
+    comment: str | None = numbered(3, TEXT)
+
+
+@dataclass
+class SerDe(Struct):
+    """The class that reads and writes rows, and what it is told."""
+
+    name: str | None = numbered(1, TEXT)
+    library: str | None = numbered(2, TEXT)
+    parameters: dict[str, str] | None = numbered(3, TEXTS)
+
+
+@dataclass
+class Storage(Struct):
+    """Where files of a table or a partition lie, and what is in them."""
+
+    columns: list[Column] | None = numbered(1, list_of(struct_of(Column)))
+    location: str | None = numbered(2, TEXT)
+    input_format: str | None = numbered(3, TEXT)
+    output_format: str | None = numbered(4, TEXT)
+    compressed: bool | None = numbered(5, BOOL)
+    buckets: int | None = numbered(6, I32)
+    serde: SerDe | None = numbered(7, struct_of(SerDe))
+    bucket_columns: list[str] | None = numbered(8, list_of(TEXT))
+    sort_columns: list[Struct] | None = numbered(9, list_of(struct_of(Struct)))
+    parameters: dict[str, str] | None = numbered(10, TEXTS)
+
+
+@dataclass
+class Table(Struct):
+    """A table or a view; `type` is MANAGED_TABLE, EXTERNAL_TABLE, VIRTUAL_VIEW ..."""
+
+    name: str = numbered(1, TEXT)
+    database: str = numbered(2, TEXT)
+    owner: str | None = numbered(3, TEXT)
+    created_s: int | None = numbered(4, I32)
+    accessed_s: int | None = numbered(5, I32)
+    retention: int | None = numbered(6, I32)
+    storage: Storage | None = numbered(7, struct_of(Storage))
+    partition_keys: list[Column] | None = numbered(8, list_of(struct_of(Column)))
+    parameters: dict[str, str] | None = numbered(9, TEXTS)
+    type: str | None = numbered(12, TEXT)
+
+
+@dataclass
+class Partition(Struct):
+    """A partition; `values` are those of the table's partition keys, as texts."""
+
+    values: list[str] = numbered(1, list_of(TEXT))
+    database: str = numbered(2, TEXT)
+    table: str = numbered(3, TEXT)
+    created_s: int | None = numbered(4, I32)
+    accessed_s: int | None = numbered(5, I32)
+    storage: Storage | None = numbered(6, struct_of(Storage))
+    parameters: dict[str, str] | None = numbered(7, TEXTS)
+
+
+@dataclass
+class Database(Struct):
+    """A database."""
+
+    name: str = numbered(1, TEXT)
+    description: str | None = numbered(2, TEXT)
+    location: str | None = numbered(3, TEXT)
+    parameters: dict[str, str] | None = numbered(4, TEXTS)
+
+
+@dataclass
+class Capabilities(Struct):
+    """What a client says that it can: without it some tables are hidden from it."""
+
+    values: list[int] = numbered(1, list_of(I32))
+
+
+@dataclass
+class TableRequest(Struct):
+    """Asks for a table."""
+
+    database: str = numbered(1, TEXT)
+    table: str = numbered(2, TEXT)
+    capabilities: Capabilities | None = numbered(3, struct_of(Capabilities))
+
+
+@dataclass
+class TableAnswer(Struct):
+    """A table."""
+
+    table: Table = numbered(1, struct_of(Table))
+
+
+@dataclass
+class NewPartitions(Struct):
+    """Asks for partitions to be added."""
+
+    database: str = numbered(1, TEXT)
+    table: str = numbered(2, TEXT)
+    partitions: list[Partition] = numbered(3, list_of(struct_of(Partition)))
+    if_not_exists: bool = numbered(4, BOOL)
+    wants_answer: bool = numbered(5, BOOL)
+
+
+@dataclass
+class Environment(Struct):
+    """What else is said of a change."""
+
+    properties: dict[str, str] | None = numbered(1, TEXTS)
+
+
+# --------------------------------------------------------------------------------------- locks
+
+
+@dataclass
+class LockComponent(Struct):
+    """What is to be locked, and how: numbers of the interface."""
+
+    type: int = numbered(1, I32)
+    level: int = numbered(2, I32)
+    database: str = numbered(3, TEXT)
+    table: str | None = numbered(4, TEXT)
+    operation: int | None = numbered(6, I32)
+
+
+@dataclass
+class LockRequest(Struct):
+    """Asks for a lock; `agent` says which program it is."""
+
+    components: list[LockComponent] = numbered(1, list_of(struct_of(LockComponent)))
+    user: str = numbered(3, TEXT)
+    host: str = numbered(4, TEXT)
+    agent: str | None = numbered(5, TEXT)
+
+
+@dataclass
+class LockAnswer(Struct):
+    """A lock, or the place in the line for it."""
+
+    lock_id: int = numbered(1, I64)
+    state: int = numbered(2, I32)
+
+
+@dataclass
+class LockId(Struct):
+    """Names a lock."""
+
+    lock_id: int = numbered(1, I64)
+
+
+@dataclass
+class TableName(Struct):
+    """Asks for the locks of a table."""
+
+    database: str = numbered(1, TEXT)
+    table: str = numbered(2, TEXT)
+
+
+@dataclass
+class Lock(Struct):
+    """A lock that somebody has or waits for; times are in ms, by the Metastore's clock."""
+
+    lock_id: int = numbered(1, I64)
+    heartbeat_ms: int | None = numbered(8, I64)
+    user: str | None = numbered(10, TEXT)
+    host: str | None = numbered(11, TEXT)
+    agent: str | None = numbered(13, TEXT)
+
+
+@dataclass
+class Locks(Struct):
+    """Some locks."""
+
+    locks: list[Lock] = numbered(1, list_of(struct_of(Lock)))

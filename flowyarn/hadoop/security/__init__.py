@@ -1,0 +1,1 @@
+"""Hadoop authentication: Kerberos, SASL and delegation tokens."""

@@ -1,0 +1,180 @@
+"""Asks a NameNode for delegation tokens, in Hadoop's RPC and by a Kerberos ticket.
+
+hdfs-native has no such call, and WebHDFS gives tokens only where web pages ask for Kerberos.
+
+A frame is a length of four bytes and messages, each behind its own length. Where the cluster
+protects its RPC (`hadoop.rpc.protection`), frames travel within messages of SASL.
+"""
+
+from __future__ import annotations
+
+import io
+import socket
+import struct
+import uuid
+from collections.abc import Callable, Mapping
+from fnmatch import fnmatchcase
+from typing import Any, Final
+
+from google.protobuf import proto
+from google.protobuf.message import DecodeError
+
+from flowyarn.hadoop import name_node_pb2 as pb
+from flowyarn.hadoop.security.gssapi import GssError, Keytab
+from flowyarn.hadoop.security.kerberos import refused
+from flowyarn.hadoop.security.sasl import HANDSHAKE_STEPS_MAX, ByTicket, required_protection
+from flowyarn.hadoop.security.tokens import Token
+
+#: How long a NameNode may take to answer (s).
+TIMEOUT_S: Final = 20.0
+#: The beginning of a connection: version 9, the usual class of service, with SASL.
+_GREETING: Final = b"hrpc\x09\x00\xdf"
+_PROTOCOL: Final = "org.apache.hadoop.hdfs.protocol.ClientProtocol"
+#: What stands for the number of a call in frames that are none.
+_SASL_ID, _CONTEXT_ID = -33, -3
+#: No answer that is asked for here is longer; a server of another protocol would seem to send one.
+_FRAME_BYTES_MAX: Final = 1 << 20
+
+
+class NameNode:
+    """A connection to one, for `contextlib.closing`. Its methods block.
+
+    Args:
+        address: "host:port" of its RPC.
+        keytab: to log in by; None: there is a ticket.
+        site: Hadoop's configuration, which names the NameNode's principal and the protection.
+
+    Raises:
+        OSError: it does not answer, or refuses, as one in standby does. So do the methods.
+        AuthenticationError: there is no ticket for it.
+    """
+
+    def __init__(self, address: str, keytab: Keytab | None, site: Mapping[str, str]) -> None:
+        host, _, port = address.rpartition(":")
+        self._socket = socket.create_connection((host, int(port)), TIMEOUT_S)
+        self._file = self._socket.makefile("rb")
+        self._client_id = uuid.uuid4().bytes
+        self._calls = 0
+        self._unwrapped = bytearray()
+        try:
+            self._ticket = self._log_in(keytab, host, site)
+            self._send(self._frame(_CONTEXT_ID, pb.ConnectionContext(protocol=_PROTOCOL)))
+        except BaseException as error:
+            self.close()
+            if isinstance(error, GssError):
+                raise refused(error) from error
+            raise
+
+    def new_token(self, renewer: str) -> Token:
+        """A token of who has logged in, which only `renewer` may renew."""
+        token = self._call("getDelegationToken", pb.Renewer(name=renewer), pb.OneToken).token
+        if not token.identifier:
+            raise ConnectionError("it makes no tokens now")
+        return Token(b"", token.identifier, token.password, token.kind, token.service)
+
+    def renew(self, token: Token) -> int:
+        """Let a token last for another period; gives its end, in ms since 1970."""
+        given = pb.Token(
+            identifier=token.identifier,
+            password=token.password,
+            kind=token.kind,
+            service=token.service,
+        )
+        return int(self._call("renewDelegationToken", pb.OneToken(token=given), pb.Expiry).end_ms)
+
+    def close(self) -> None:
+        """End the connection."""
+        self._file.close()
+        self._socket.close()
+
+    def _log_in(self, keytab: Keytab | None, host: str, site: Mapping[str, str]) -> ByTicket:
+        self._socket.sendall(_GREETING)
+        offered = self._negotiate(pb.Sasl(state=pb.Sasl.NEGOTIATE)).ways
+        way = next((one for one in offered if one.method == "KERBEROS"), None)
+        if way is None:
+            raise ConnectionError("it does not ask for Kerberos")
+        _check_principal(f"{way.service}/{way.host}", host, site)
+        ticket = ByTicket(way.service, way.host, keytab, required_protection(site))
+        said = self._negotiate(pb.Sasl(state=pb.Sasl.INITIATE, token=ticket.first(), ways=[way]))
+        for _ in range(HANDSHAKE_STEPS_MAX):
+            if said.state != pb.Sasl.CHALLENGE or ticket.done:
+                break
+            said = self._negotiate(pb.Sasl(state=pb.Sasl.RESPONSE, token=ticket.answer(said.token)))
+        if not ticket.done or said.state != pb.Sasl.SUCCESS:
+            raise ConnectionError("it has not proved who it is")
+        return ticket
+
+    def _negotiate(self, message: pb.Sasl) -> Any:
+        self._socket.sendall(self._frame(_SASL_ID, message))
+        return _answer(self._read, pb.Sasl)
+
+    def _call(self, name: str, argument: Any, result: type) -> Any:
+        method = pb.Method(name=name, protocol=_PROTOCOL, protocol_version=1)
+        self._send(self._frame(self._calls, method, argument))
+        self._calls += 1
+        return _answer(self._read_unwrapped if self._ticket.wraps else self._read, result)
+
+    def _frame(self, call_id: int, *messages: Any) -> bytes:
+        client_id = b"" if call_id == _SASL_ID else self._client_id
+        header = pb.RequestHeader(kind=2, operation=0, call_id=call_id, client_id=client_id)
+        data = io.BytesIO()
+        for message in (header, *messages):
+            proto.serialize_length_prefixed(message, data)
+        return struct.pack(">I", data.tell()) + data.getvalue()
+
+    def _send(self, frame: bytes) -> None:
+        if self._ticket.wraps:
+            wrapped = pb.Sasl(state=pb.Sasl.WRAP, token=self._ticket.wrap(frame))
+            frame = self._frame(_SASL_ID, wrapped)
+        self._socket.sendall(frame)
+
+    def _read(self, size: int) -> bytes:
+        data = self._file.read(size)
+        if len(data) < size:
+            raise ConnectionError("it has closed the connection")
+        return data
+
+    def _read_unwrapped(self, size: int) -> bytes:
+        while len(self._unwrapped) < size:
+            self._unwrapped += self._ticket.unwrap(_answer(self._read, pb.Sasl).token)
+        data = bytes(self._unwrapped[:size])
+        del self._unwrapped[:size]
+        return data
+
+
+def _check_principal(advertised: str, host: str, site: Mapping[str, str]) -> None:
+    """Reject a server that names another principal than the configured one, as Hadoop does.
+
+    Otherwise the owner of any service key in the realm could impersonate the NameNode.
+    """
+    key = "dfs.namenode.kerberos.principal"
+    names = {host.lower(), socket.getfqdn(host).lower()}
+    # A pattern, and the keys of a federation, have a suffix.
+    patterns = [
+        value.partition("@")[0].replace("_HOST", name)
+        for setting, value in site.items()
+        if setting == key or setting.startswith(f"{key}.")
+        for name in names
+    ]
+    if not any(fnmatchcase(advertised, pattern) for pattern in patterns):
+        raise ConnectionError(f"its principal {advertised} does not match {key} in hdfs-site.xml")
+
+
+def _answer(read: Callable[[int], bytes], kind: type) -> Any:
+    """The message in the next frame.
+
+    Raises:
+        ConnectionError: the frame tells of an error, or is none.
+    """
+    (size,) = struct.unpack(">I", read(4))
+    if size > _FRAME_BYTES_MAX:
+        raise ConnectionError("it is no NameNode")
+    data = io.BytesIO(read(size))
+    try:
+        header = proto.parse_length_prefixed(pb.ResponseHeader, data)
+        if header is not None and header.status:
+            raise ConnectionError(f"{header.exception}: {header.message}".partition("\n")[0])
+        message: Any = proto.parse_length_prefixed(kind, data)
+    except (DecodeError, ValueError) as error:
+        raise ConnectionError("it is no NameNode") from error
+    return kind() if message is None else message

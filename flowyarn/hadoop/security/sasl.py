@@ -1,0 +1,312 @@
+"""SASL as Hadoop's Thrift servers want it: by a Kerberos ticket, or by a delegation token.
+
+Both sides send `status, length, data` until each has authenticated the other, and `length, data`
+from then on. The client selects the strongest protection that the server offers, and rejects a
+server that offers less than `hadoop.rpc.protection` requires.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import re
+import secrets
+import struct
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from flowyarn.errors import ConfigurationError
+from flowyarn.hadoop.metastore.thrift import Channel
+from flowyarn.hadoop.security.gssapi import Keytab, SecurityContext
+from flowyarn.hadoop.security.tokens import Token
+
+_START, _OK, _BAD, _ERROR, _COMPLETE = 1, 2, 3, 4, 5
+
+#: GSSAPI's bits for the protection of messages: none, against changes, against readers as well.
+_PLAIN, _WHOLE, _HIDDEN = 1, 2, 4
+_LAYERS: Final = {b"auth-conf": _HIDDEN, b"auth-int": _WHOLE, b"auth": _PLAIN}
+#: The values of `hadoop.rpc.protection`, the weakest first.
+_PROTECTIONS: Final = {"authentication": _PLAIN, "integrity": _WHOLE, "privacy": _HIDDEN}
+#: The limits of a handshake. A Kerberos token with many groups has tens of kilobytes.
+_HANDSHAKE_BYTES_MAX: Final = 1 << 20
+HANDSHAKE_STEPS_MAX: Final = 8
+
+#: Texts from which DIGEST-MD5 derives its keys, one for each direction.
+_SIGNING: Final = b"Digest session key to %s signing key magic constant"
+_SEALING: Final = b"Digest H(A1) to %s sealing key magic constant"
+_WAYS: Final = (b"client-to-server", b"server-to-client")
+
+#: The longest protected message that either side takes; Java's default.
+_MESSAGE_BYTES_MAX: Final = 65_536
+#: The size of the pieces that are sent: smaller, since the protection needs room.
+_PIECE_BYTES: Final = 60_000
+
+
+class SaslRefusedError(ConnectionError):
+    """The server has rejected the client, or has failed to authenticate itself."""
+
+
+def required_protection(site: Mapping[str, str]) -> str:
+    """Return the weakest protection that `hadoop.rpc.protection` accepts.
+
+    Raises:
+        ConfigurationError: If the value is invalid.
+    """
+    text = site.get("hadoop.rpc.protection") or "authentication"
+    names = {name.strip().lower() for name in text.split(",")}
+    if not names <= _PROTECTIONS.keys():
+        raise ConfigurationError(
+            f"hadoop.rpc.protection must list {', '.join(_PROTECTIONS)}, got {text!r}"
+        )
+    return min(names, key=_PROTECTIONS.__getitem__)
+
+
+class Mechanism(ABC):
+    """A way to prove who one is.
+
+    Attributes:
+        name: as SASL has it.
+        done: Whether the server has authenticated itself and the handshake is complete.
+        layer: how messages are protected afterwards.
+    """
+
+    name: bytes
+    done = False
+    layer = _PLAIN
+
+    @property
+    def wraps(self) -> bool:
+        """Whether messages are protected at all."""
+        return self.layer != _PLAIN
+
+    def _select_layer(self, offered: int, protection: str) -> None:
+        """Select the strongest of the offered layers, which are a bit mask."""
+        self.layer = next((layer for layer in _LAYERS.values() if offered & layer), 0)
+        if self.layer < _PROTECTIONS[protection]:
+            raise SaslRefusedError(
+                f"the server does not offer the protection {protection!r}, which "
+                "hadoop.rpc.protection requires"
+            )
+
+    @abstractmethod
+    def first(self) -> bytes:
+        """What to begin with."""
+
+    @abstractmethod
+    def answer(self, challenge: bytes) -> bytes:
+        """What to say to a question of the server's."""
+
+    @abstractmethod
+    def wrap(self, data: bytes) -> bytes:
+        """A message in its protection."""
+
+    @abstractmethod
+    def unwrap(self, data: bytes) -> bytes:
+        """A message out of its protection."""
+
+
+class ByTicket(Mechanism):
+    """Kerberos.
+
+    Args:
+        service: the first part of the server's principal, `hive`.
+        host: of the server.
+        keytab: to log in by; None: there is a ticket.
+        protection: The weakest acceptable protection; see `required_protection`.
+    """
+
+    name = b"GSSAPI"
+
+    def __init__(
+        self,
+        service: str,
+        host: str,
+        keytab: Keytab | None = None,
+        protection: str = "authentication",
+    ) -> None:
+        self._protection = protection
+        self._context = SecurityContext(f"{service}@{host}", keytab)
+
+    def first(self) -> bytes:
+        return self._context.step()
+
+    def answer(self, challenge: bytes) -> bytes:
+        if not self._context.established:
+            return self._context.step(challenge)
+        # The first byte has the protections that the server accepts, the next three the size of its
+        # buffer.
+        offer = self._context.unwrap(challenge)
+        self._select_layer(offer[0] if len(offer) == 4 else 0, self._protection)
+        self.done = True
+        size = 0 if self.layer == _PLAIN else _MESSAGE_BYTES_MAX
+        return self._context.wrap(bytes([self.layer]) + size.to_bytes(3), hidden=False)
+
+    def wrap(self, data: bytes) -> bytes:
+        return self._context.wrap(data, hidden=self.layer == _HIDDEN)
+
+    def unwrap(self, data: bytes) -> bytes:
+        return self._context.unwrap(data, hidden=self.layer == _HIDDEN)
+
+
+class ByToken(Mechanism):
+    """DIGEST-MD5 (RFC 2831) as Hadoop has it: the token is name and password, both in base64."""
+
+    name = b"DIGEST-MD5"
+
+    def __init__(self, token: Token, protection: str = "authentication") -> None:
+        self._protection = protection
+        self._server_proof: bytes | None = None
+        self._user = base64.b64encode(token.identifier)
+        self._password = base64.b64encode(token.password)
+        self._sent = self._received = 0
+
+    def first(self) -> bytes:
+        return b""
+
+    def answer(self, challenge: bytes) -> bytes:
+        pairs = re.findall(rb'([\w-]+)=("[^"]*"|[^,]*)', challenge)
+        given = {key: value.strip(b'"') for key, value in pairs}
+        if self._server_proof is not None:
+            if not hmac.compare_digest(given.get(b"rspauth", b""), self._server_proof):
+                raise SaslRefusedError("the server does not know the token's password")
+            self.done = True
+            return b""
+        if b"nonce" not in given or b"realm" not in given:
+            raise SaslRefusedError("the server's challenge has no nonce or no realm")
+        offered = {name.strip() for name in given.get(b"qop", b"auth").split(b",")}
+        self._select_layer(sum(_LAYERS.get(name, 0) for name in offered), self._protection)
+        quality = next(name for name, layer in _LAYERS.items() if layer == self.layer)
+        realm, nonce, own = given[b"realm"], given[b"nonce"], secrets.token_hex(16).encode()
+        uri = b"null/" + realm
+        login = _md5(b":".join([self._user, realm, self._password])) + b":" + nonce + b":" + own
+
+        def digest(method: bytes) -> bytes:
+            request = method + b":" + uri + (b":" + b"0" * 32 if self.layer != _PLAIN else b"")
+            return _hex_md5(
+                b":".join([_hex_md5(login), nonce, b"00000001", own, quality, _hex_md5(request)])
+            )
+
+        # The server's proof differs from the client's only in the method (RFC 2831, 2.1.3).
+        self._server_proof = digest(b"")
+        self._set_keys(_md5(login))
+        parts = {
+            b"username": b'"%s"' % self._user,
+            b"realm": b'"%s"' % realm,
+            b"nonce": b'"%s"' % nonce,
+            b"nc": b"00000001",
+            b"cnonce": b'"%s"' % own,
+            b"digest-uri": b'"%s"' % uri,
+            b"maxbuf": str(_MESSAGE_BYTES_MAX).encode(),
+            b"response": digest(b"AUTHENTICATE"),
+            b"qop": quality,
+        }
+        if self.layer == _HIDDEN:
+            parts[b"cipher"] = b'"rc4"'  # every Java supports this cipher
+        return b",".join([b"charset=utf-8", *[b"%s=%s" % pair for pair in parts.items()]])
+
+    def _set_keys(self, key: bytes) -> None:
+        self._signing = [_md5(key + _SIGNING % way) for way in _WAYS]
+        self._ciphers = [_rc4(_md5(key + _SEALING % way)) for way in _WAYS]
+
+    def wrap(self, data: bytes) -> bytes:
+        number = self._sent.to_bytes(4)
+        self._sent += 1
+        signed = data + self._signature(0, number + data)
+        if self.layer == _HIDDEN:
+            signed = self._ciphers[0](signed)
+        return signed + b"\0\1" + number
+
+    def unwrap(self, data: bytes) -> bytes:
+        number = self._received.to_bytes(4)
+        self._received += 1
+        signed = data[:-6]
+        if self.layer == _HIDDEN:
+            signed = self._ciphers[1](signed)
+        text, signature = signed[:-10], signed[-10:]
+        is_signed = hmac.compare_digest(signature, self._signature(1, number + text))
+        if data[-4:] != number or not is_signed:
+            raise SaslRefusedError("a message was changed on its way")
+        return text
+
+    def _signature(self, way: int, data: bytes) -> bytes:
+        return hmac.digest(self._signing[way], data, "md5")[:10]
+
+
+def _md5(data: bytes) -> bytes:
+    return hashlib.md5(data, usedforsecurity=False).digest()
+
+
+def _hex_md5(data: bytes) -> bytes:
+    return _md5(data).hex().encode()
+
+
+def _rc4(key: bytes) -> Callable[[bytes], bytes]:
+    """A cipher that goes on from message to message; the same for both directions."""
+    from cryptography.hazmat.decrepit.ciphers.algorithms import ARC4
+    from cryptography.hazmat.primitives.ciphers import Cipher
+
+    return Cipher(ARC4(key), mode=None).encryptor().update
+
+
+class SaslChannel:
+    """A connection on which both sides have proved who they are.
+
+    Args:
+        inner: the connection in the clear.
+        mechanism: the proof.
+
+    Raises:
+        SaslRefusedError: If either side fails to authenticate, or the protection is too weak.
+        GssError: there is no ticket for that server.
+    """
+
+    def __init__(self, inner: Channel, mechanism: Mechanism) -> None:
+        self._inner = inner
+        self._mechanism = mechanism
+        self._left = bytearray()
+        self._say(_START, mechanism.name)
+        self._say(_OK, mechanism.first())
+        for _ in range(HANDSHAKE_STEPS_MAX):
+            status, size = struct.unpack(">BI", self._take(5))
+            if status not in (_OK, _BAD, _ERROR, _COMPLETE) or size > _HANDSHAKE_BYTES_MAX:
+                raise SaslRefusedError("the server's response is not a SASL message")
+            data = self._take(size)
+            if status in (_BAD, _ERROR):
+                raise SaslRefusedError(data.decode(errors="replace"))
+            if status == _COMPLETE:
+                if data and not mechanism.done:
+                    mechanism.answer(data)
+                if not mechanism.done:
+                    break
+                return
+            if mechanism.done:
+                break
+            answer = mechanism.answer(data)
+            self._say(_COMPLETE if mechanism.done else _OK, answer)
+        raise SaslRefusedError("the server has not authenticated itself")
+
+    def _say(self, status: int, data: bytes) -> None:
+        self._inner.send(struct.pack(">BI", status, len(data)) + data)
+
+    def _take(self, size: int) -> bytes:
+        while len(self._left) < size:
+            self._left += self._inner.receive()
+        data = bytes(self._left[:size])
+        del self._left[:size]
+        return data
+
+    def send(self, data: bytes) -> None:
+        """Send a message, in as many pieces as the server's buffer wants."""
+        if not self._mechanism.wraps:
+            self._inner.send(struct.pack(">I", len(data)) + data)
+            return
+        for begin in range(0, len(data), _PIECE_BYTES):
+            piece = self._mechanism.wrap(data[begin : begin + _PIECE_BYTES])
+            self._inner.send(struct.pack(">I", len(piece)) + piece)
+
+    def receive(self) -> bytes:
+        """The next piece."""
+        data = self._take(struct.unpack(">I", self._take(4))[0])
+        return self._mechanism.unwrap(data) if self._mechanism.wraps else data

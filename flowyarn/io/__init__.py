@@ -1,0 +1,1 @@
+"""The source and sink interfaces, the built-in sources and sinks, and file access."""

@@ -1,0 +1,1 @@
+"""The optional compiled extension and its loader."""

@@ -1,0 +1,423 @@
+"""Syntax trees of expressions become typed ones: names are found, types checked and adapted."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Sequence
+from functools import singledispatchmethod
+from typing import TYPE_CHECKING, Any, Protocol
+
+from flowyarn.records.data_types import DataType, DataTypes, RowType
+from flowyarn.system.text import nearest
+from flowyarn.table.binder.scope import Scope
+from flowyarn.table.functions.casts import converter
+from flowyarn.table.functions.registry import FAMILIES, BuiltIn, built_ins
+from flowyarn.table.functions.temporal import WATERMARK
+from flowyarn.table.functions.type_rules import (
+    INTEGERS,
+    TEXTS,
+    TIMES,
+    can_cast,
+    common_type,
+    comparable_type,
+    fits_implicitly,
+    may_overflow,
+    same_kind,
+    with_nullability,
+)
+from flowyarn.table.plan.expressions import (
+    Apply,
+    CastTo,
+    Conditional,
+    Constant,
+    Expression,
+    Reference,
+    UserCall,
+)
+from flowyarn.table.plan.relations import ROWTIME, Relation
+from flowyarn.table.sql.nodes import (
+    PLUS,
+    AllQuery,
+    Call,
+    Case,
+    Cast,
+    Exists,
+    FieldOf,
+    InQuery,
+    Literal,
+    Name,
+    NamedArgument,
+    Node,
+    ScalarQuery,
+    Star,
+    Word,
+)
+from flowyarn.table.sql.tokens import SqlText
+from flowyarn.table.udf import ScalarFunctionWrapper
+
+if TYPE_CHECKING:
+    from flowyarn.table.binder.over import OverCalls
+
+
+class Functions(Protocol):
+    """Where the user's functions are found.
+
+    Attributes:
+        current: the catalog and database in which names are looked up.
+        zone: the session's time zone.
+    """
+
+    current: tuple[str, str]
+    zone: datetime.tzinfo
+
+    def function(self, name: str) -> Any:
+        """The function of that name; None if there is none."""
+
+    def function_names(self) -> list[str]:
+        """The names of all."""
+
+
+def adapted(expression: Expression, wanted: DataType) -> Expression:
+    """An expression whose values are of a type; a constant is made one at once."""
+    given = expression.data_type
+    if same_kind(given, wanted):
+        return expression
+    wanted = with_nullability(wanted, given.nullable)
+    if isinstance(expression, Constant) and (
+        expression.value is None or converter(given, wanted, datetime.UTC) is None
+    ):
+        return Constant(wanted, expression.value)
+    return _folded(CastTo(wanted, expression))
+
+
+def _folded(cast: CastTo) -> Expression:
+    """A constant in place of the cast of one; what fails is left to the rows that need it."""
+    given, value = cast.value.data_type, cast.value
+    if not isinstance(value, Constant) or "TIMESTAMP_LTZ" in (given.name, cast.data_type.name):
+        return cast
+    convert = converter(given, cast.data_type, datetime.UTC)
+    try:
+        folded = value.value if convert is None or value.value is None else convert(value.value)
+    except (ValueError, ArithmeticError):
+        return cast
+    return Constant(cast.data_type, folded)
+
+
+def text_constant(text: str) -> Constant:
+    """A text as an expression."""
+    return Constant(DataTypes.STRING(False), text)
+
+
+class ExpressionBinder:
+    """Binds expressions over the columns of a relation.
+
+    Args:
+        text: what they stand in, for errors.
+        relation: whose columns they name.
+        scope: the columns' names.
+        functions: the user's.
+    """
+
+    def __init__(
+        self, text: SqlText, relation: Relation, scope: Scope, functions: Functions
+    ) -> None:
+        self.text = text
+        self.relation = relation
+        self.scope = scope
+        self.functions = functions
+        #: Handles calls with OVER; None where a query may have none.
+        self.over: OverCalls | None = None
+
+    def condition(self, node: Node, clause: str) -> Expression:
+        """An expression that is true or not."""
+        bound = self.bind(node)
+        if bound.data_type.name == "NULL":
+            return adapted(bound, DataTypes.BOOLEAN())
+        if bound.data_type.name != "BOOLEAN":
+            raise self.text.error(
+                f"{clause} needs a condition, not a value of {bound.data_type}", node.position
+            )
+        return bound
+
+    @singledispatchmethod
+    def bind(self, node: Node) -> Expression:
+        """The typed expression.
+
+        Raises:
+            SqlError: a name is not known, or types do not go together.
+        """
+        raise self.text.error("this cannot stand in an expression", node.position)
+
+    @bind.register
+    def _(self, node: Literal) -> Expression:
+        return Constant(node.data_type, node.value)
+
+    @bind.register
+    def _(self, node: Word) -> Expression:
+        return Constant(DataType("SYMBOL", (), False), node.word)
+
+    @bind.register
+    def _(self, node: Name) -> Expression:
+        index, fields = self.scope.find(node, self.text)
+        found: Expression = self.relation.reference(index)
+        for name in fields:
+            found = self._field(found, name, node)
+        return found
+
+    @bind.register
+    def _(self, node: FieldOf) -> Expression:
+        return self._field(self.bind(node.row), node.name, node)
+
+    def _field(self, row: Expression, name: str | int, node: Node) -> Expression:
+        row_type = row.data_type
+        if not isinstance(row_type, RowType):
+            raise self.text.error(f"{row_type} has no field {name!r}", node.position)
+        if isinstance(name, int) and 0 <= name < len(row_type):
+            name = row_type.names[name]
+        if name not in row_type.names:
+            hint = nearest(str(name), row_type.names) or f"there are {', '.join(row_type.names)}"
+            raise self.text.error(f"the row has no field {name!r}", node.position, hint)
+        index = row_type.names.index(name)
+        data_type = row_type.field_types()[index]
+        data_type = with_nullability(data_type, data_type.nullable or row_type.nullable)
+        return Apply(data_type, "FIELD", (row, Constant(DataType("SYMBOL", (), False), index)))
+
+    @bind.register
+    def _(self, node: Cast) -> Expression:
+        value = self.bind(node.value)
+        if not can_cast(value.data_type, node.data_type):
+            raise self.text.error(
+                f"{value.data_type} cannot be cast to {node.data_type}", node.position
+            )
+        nullable = value.data_type.nullable or node.safe
+        nullable = nullable or may_overflow(value.data_type, node.data_type)
+        wanted = with_nullability(node.data_type, nullable)
+        if same_kind(value.data_type, wanted) and not isinstance(wanted, RowType):
+            return value
+        return _folded(CastTo(wanted, value, node.safe))
+
+    @bind.register
+    def _(self, node: Case) -> Expression:
+        conditions = [self.condition(one, "WHEN") for one, _ in node.branches]
+        values = [self.bind(one) for _, one in node.branches]
+        otherwise = Constant(DataType("NULL"), None)
+        values.append(otherwise if node.otherwise is None else self.bind(node.otherwise))
+        kind = self._common(values, "the values of CASE", node)
+        parts = [part for pair in zip(conditions, values) for part in pair]  # noqa: B905
+        parts = [part if n % 2 == 0 else adapted(part, kind) for n, part in enumerate(parts)]
+        return Conditional(kind, (*parts, adapted(values[-1], kind)))
+
+    def _common(self, values: Sequence[Expression], what: str, node: Node) -> DataType:
+        common = common_type([value.data_type for value in values])
+        if common is None:
+            types = ", ".join(sorted({str(value.data_type) for value in values}))
+            raise self.text.error(f"{what} have no common type: {types}", node.position)
+        return common
+
+    @bind.register
+    def _(self, node: Star) -> Expression:
+        raise self.text.error("a star stands for columns, not for a value", node.position)
+
+    @bind.register(AllQuery)
+    @bind.register(InQuery)
+    @bind.register(Exists)
+    @bind.register(ScalarQuery)
+    def _(self, node: Node) -> Expression:
+        names = {InQuery: "IN (SELECT ...)", AllQuery: "ALL (SELECT ...)", Exists: "EXISTS"}
+        what = names.get(type(node), "a query as a value")
+        raise self.text.error(
+            f"{what} is not supported here",
+            node.position,
+            "such queries may stand in SELECT, WHERE and HAVING; or write a JOIN",
+        )
+
+    @bind.register
+    def _(self, node: NamedArgument) -> Expression:
+        raise self.text.error(
+            f"arguments by name ({node.name} =>) are for window functions", node.position
+        )
+
+    # ---------------------------------------------------------------------------------- calls
+
+    @bind.register
+    def _(self, node: Call) -> Expression:
+        if node.over is not None and self.over is not None:
+            return self.over.column(node, self)
+        if node.name == PLUS:
+            return self._plus(node)
+        self.check_plain(node)
+        user = self.functions.function(node.name)
+        if user is not None:
+            return self._user_call(node, user)
+        function = built_ins().get(node.name.upper())
+        if function is None:
+            known = [one for one in (*built_ins(), *self.functions.function_names())]
+            raise self.text.error(
+                f"there is no function {node.name}", node.position, nearest(node.name, known)
+            )
+        arguments = [self.bind(argument) for argument in node.arguments]
+        if node.name == "TYPEOF" and arguments:
+            return text_constant(str(arguments[0].data_type))
+        if function.name == "CURRENT_DATABASE" and not arguments:
+            return text_constant(self.functions.current[1])
+        if function.name == WATERMARK and not self._is_rowtime(arguments):
+            raise self.text.error(
+                f"{WATERMARK} takes an event time: a column with a WATERMARK", node.position
+            )
+        return self.built_in(function, arguments, node)
+
+    def _plus(self, node: Call) -> Expression:
+        """The Table API's `+`, which joins texts to whatever there is; SQL's does not."""
+        arguments = [self.bind(argument) for argument in node.arguments]
+        if not any([argument.data_type.name in TEXTS for argument in arguments]):
+            return self.built_in(built_ins()["+"], arguments, node)
+        texts = [adapted(argument, DataTypes.STRING()) for argument in arguments]
+        return self.built_in(built_ins()["||"], texts, node)
+
+    def _is_rowtime(self, arguments: Sequence[Expression]) -> bool:
+        columns = [argument.index for argument in arguments if isinstance(argument, Reference)]
+        return list(map(self.relation.times.get, columns)) == [ROWTIME]
+
+    def check_plain(self, node: Call) -> None:
+        """Refuse clauses that only aggregates have."""
+        clauses = {
+            "DISTINCT": node.distinct,
+            "FILTER": node.condition is not None,
+            "ORDER BY": bool(node.order_by),
+            "IGNORE NULLS": node.ignore_nulls,
+            "OVER": node.over is not None,
+        }
+        for clause, is_there in clauses.items():
+            if is_there:
+                raise self.text.error(f"{clause} is not supported for {node.name}", node.position)
+
+    def _user_call(self, node: Call, function: Any) -> Expression:
+        if not isinstance(function, ScalarFunctionWrapper):
+            raise self.text.error(
+                f"{node.name} gives rows or an aggregate, not a value of one row", node.position
+            )
+        arguments = [self.bind(argument) for argument in node.arguments]
+        wanted = function.input_types
+        if wanted is not None and len(wanted) == len(arguments):
+            arguments = [self.argument(*pair, node) for pair in zip(arguments, wanted, strict=True)]
+        typed = function.taking([argument.data_type for argument in arguments], self.functions.zone)
+        return UserCall(function.result_type, typed, node.name, tuple(arguments))
+
+    def argument(self, given: Expression, wanted: DataType, node: Node) -> Expression:
+        """An argument of a declared type."""
+        if not fits_implicitly(given.data_type, wanted):
+            raise self.text.error(
+                f"an argument is {given.data_type}, where {wanted} is expected", node.position
+            )
+        return adapted(given, wanted)
+
+    def built_in(self, function: BuiltIn, arguments: list[Expression], node: Node) -> Expression:
+        """A call of a built-in function."""
+        is_moment = bool(arguments) and arguments[0].data_type.name == "TIMESTAMP_LTZ"
+        if function.moments == "local" and is_moment:
+            moment = arguments[0].data_type
+            local = adapted(arguments[0], DataTypes.TIMESTAMP(moment.parameters[0]))
+            return adapted(self.built_in(function, [local, *arguments[1:]], node), moment)
+        kinds = function.parameter_kinds(len(arguments))
+        if kinds is None:
+            raise self.text.error(
+                f"{function.name} does not take {len(arguments)} arguments",
+                node.position,
+                f"it is {function.signature}",
+            )
+        times = {
+            argument.data_type.name for argument in arguments if argument.data_type.name in TIMES
+        }
+        if function.moments == "exact" and times == {"TIMESTAMP_LTZ"}:
+            kinds = ["any" if kind == "time" else kind for kind in kinds]
+        arguments = [
+            self._fitting(argument, kind, function, node)
+            for argument, kind in zip(arguments, kinds, strict=True)
+        ]
+        arguments = self._alike(function, arguments, kinds, node)
+        types = [argument.data_type for argument in arguments]
+        takes_any_number = any(parameter.endswith("*") for parameter in function.parameters)
+        result = function.result_type(types) if types or not takes_any_number else None
+        if function.by_value is not None:
+            values = [
+                argument.value if isinstance(argument, Constant) else None for argument in arguments
+            ]
+            result = function.by_value(types, values)
+        if result is None:
+            given = " and ".join(map(str, types)) or "nothing"
+            is_text = function.name == "+" and any(data_type.name in TEXTS for data_type in types)
+            hint = "texts are joined by ||, and CAST makes a number of one" if is_text else None
+            raise self.text.error(f"{function.name} does not go with {given}", node.position, hint)
+        if function.strict:
+            nullable = function.may_be_null or any(data_type.nullable for data_type in types)
+            capped = function.fits and result.name == "DECIMAL" and result.parameters[0] == 38
+            result = with_nullability(result, nullable or capped)
+        return Apply(result, function.name, tuple(arguments))
+
+    def _fitting(
+        self, argument: Expression, kind: str, function: BuiltIn, node: Node
+    ) -> Expression:
+        """An argument of the kind that a function takes."""
+        given, family = argument.data_type, FAMILIES[kind]
+        if not family or given.name in family:
+            if kind in ("timestamp", "time") and given.name == "TIMESTAMP_LTZ":
+                return adapted(argument, DataTypes.TIMESTAMP(given.parameters[0]))
+            if (given.name == "SYMBOL") != (kind == "word"):
+                raise self.text.error(f"{function.name} needs other arguments", node.position)
+            return argument
+        if given.name == "NULL":
+            return adapted(
+                argument, DataType(family[-1], (3,) if kind in ("timestamp", "time") else ())
+            )
+        if kind == "timestamp" and given.name == "DATE":
+            return adapted(argument, DataTypes.TIMESTAMP(0))
+        if kind in ("timestamp", "time") and given.name in TEXTS:
+            return adapted(argument, DataTypes.TIMESTAMP(3))
+        if kind == "text" and given.name in (*INTEGERS, "DECIMAL", "DOUBLE", "FLOAT", *TIMES):
+            hint = "write CAST(... AS STRING)"
+        else:
+            hint = f"it is {function.signature}"
+        raise self.text.error(f"{function.name} does not take {given}", node.position, hint)
+
+    def _alike(
+        self, function: BuiltIn, arguments: list[Expression], kinds: Sequence[str], node: Node
+    ) -> list[Expression]:
+        """Arguments in the types in which a function compares, computes or returns them."""
+        if function.alike == "compared":
+            return self._comparable(arguments, node)
+        if function.alike == "common" and "any" in kinds:
+            of_any = [a for a, kind in zip(arguments, kinds, strict=True) if kind == "any"]
+            common = self._common(of_any, f"the arguments of {function.name}", node)
+            return [
+                adapted(argument, common) if kind == "any" else argument
+                for argument, kind in zip(arguments, kinds, strict=True)
+            ]
+        types = {argument.data_type.name for argument in arguments}
+        if function.alike == "computed" and types & {"FLOAT", "DOUBLE"}:
+            double = DataTypes.DOUBLE()
+            return [adapted(a, double) if a.data_type.name == "DECIMAL" else a for a in arguments]
+        return arguments
+
+    def _comparable(self, arguments: list[Expression], node: Node) -> list[Expression]:
+        compared = arguments[0].data_type
+        for argument in arguments[1:]:
+            common = comparable_type(compared, argument.data_type)
+            if common is None:
+                if (
+                    compared.name.startswith("INTERVAL")
+                    and argument.data_type.name == compared.name
+                ):
+                    continue
+                raise self.text.error(
+                    f"{compared} cannot be compared with {argument.data_type}", node.position
+                )
+            compared = common
+        numbers = (*INTEGERS, "DECIMAL")
+        if compared.name in numbers and all(
+            argument.data_type.name in numbers for argument in arguments
+        ):
+            # Python compares numbers of different types exactly, so they need no cast.
+            return arguments
+        if compared.name in TEXTS:
+            return arguments
+        return [adapted(argument, compared) for argument in arguments]

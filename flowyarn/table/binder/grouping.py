@@ -1,0 +1,356 @@
+"""GROUP BY: the keys, windows and aggregates of a SELECT, and the relation that computes them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any, Final
+
+from flowyarn.records.data_types import DataType, DataTypes
+from flowyarn.table.binder.builder import project
+from flowyarn.table.binder.expression_binder import ExpressionBinder
+from flowyarn.table.binder.time_windows import checked, interval_ms, time_column
+from flowyarn.table.functions.aggregates import AGGREGATES
+from flowyarn.table.functions.type_rules import with_nullability
+from flowyarn.table.plan.aggregates import Aggregate, GroupAggregate, WindowAggregate
+from flowyarn.table.plan.expressions import Constant, Expression, Reference, references, substitute
+from flowyarn.table.plan.relations import Calc, Relation
+from flowyarn.table.plan.row_windows import ROW_WINDOWS, RowWindowAggregate, RowWindows
+from flowyarn.table.plan.windows import AssignWindows, Windows, window_fields
+from flowyarn.table.sql.nodes import Call, Literal, Name, Node, Star
+from flowyarn.table.udf import AggregateFunctionWrapper
+
+#: Functions of windows in GROUP BY, which Flink had before window table functions.
+GROUP_WINDOWS: Final = ("TUMBLE", "HOP", "SESSION")
+#: Property of a window in GROUP BY -> the position of its column among those of the window.
+_WINDOW_PARTS: Final = {"START": 0, "END": 1, "ROWTIME": 2, "PROCTIME": 2}
+
+
+@dataclass(frozen=True)
+class _Window:
+    """The windows of a grouping.
+
+    Attributes:
+        call: in GROUP BY; None: rows have their windows.
+        time: the column that the windows of a call go by.
+    """
+
+    call: Call | None = None
+    windows: Windows | RowWindows | None = None
+    time: int = -1
+
+    @property
+    def width(self) -> int:
+        """How many columns of a group tell its window."""
+        return 0 if isinstance(self.windows, RowWindows) else 3
+
+
+@dataclass(frozen=True)
+class BoundAggregate:
+    """An aggregate over expressions of the input."""
+
+    name: str
+    arguments: tuple[Expression, ...]
+    data_type: DataType
+    distinct: bool
+    condition: Expression | None
+    function: Any = None
+
+
+class Grouping:
+    """What a SELECT groups by, and the aggregates that it asks for.
+
+    The relation has the keys first, then the window's columns, if there is a window, then the
+    aggregates.
+
+    Args:
+        inner: binds expressions over the input.
+        keys: of GROUP BY.
+        missing: keys of other grouping sets, which are NULL here.
+    """
+
+    def __init__(
+        self, inner: ExpressionBinder, keys: tuple[Node, ...], missing: tuple[Node, ...]
+    ) -> None:
+        self.inner = inner
+        self._missing = {one: inner.bind(one) for one in missing}
+        kinds = (*GROUP_WINDOWS, ROW_WINDOWS)
+        calls = [key for key in keys if isinstance(key, Call) and key.name in kinds]
+        self._window = self._called(calls) if calls else None
+        bound = [(key, inner.bind(key)) for key in keys if key not in calls]
+        if not calls and self._has_windows([one for _, one in bound]):
+            self._window = _Window()
+            bound = [pair for pair in bound if not self._is_of_window(pair[1])]
+        self._keys = [one for _, one in bound]
+        self._key_nodes = {node: index for index, (node, _) in enumerate(bound)}
+        self._aggregates: list[BoundAggregate] = []
+
+    # -------------------------------------------------------------------------------- windows
+
+    def _called(self, calls: list[Call]) -> _Window:
+        text, relation = self.inner.text, self.inner.relation
+        call = calls[0]
+        if len(calls) > 1:
+            raise text.error("a query has one window at most", calls[1].position)
+        if call.name == ROW_WINDOWS:
+            return self._of_rows(call)
+        if len(call.arguments) != 2 + (call.name == "HOP"):
+            raise text.error(f"{call.name} has other arguments", call.position)
+        time = time_column(relation, self.inner.bind(call.arguments[0]), call.arguments[0], text)
+        lengths = [interval_ms(argument, text) for argument in call.arguments[1:]]
+        windows = checked(Windows(call.name, lengths[-1], lengths[0]), call, text)
+        return _Window(call, windows, time)
+
+    def _of_rows(self, call: Call) -> _Window:
+        time, *lengths = call.arguments
+        column = self.inner.bind(time)
+        if not isinstance(column, Reference):
+            raise self.inner.text.error("windows of rows go by a column", time.position)
+        step, size = [length.value for length in lengths if isinstance(length, Literal)]
+        return _Window(call, RowWindows(size, step), column.index)
+
+    def _has_windows(self, keys: list[Expression]) -> bool:
+        """Whether the keys have the windows that rows belong to."""
+        window = self.inner.relation.window
+        columns = {key.index for key in keys if isinstance(key, Reference)}
+        return window is not None and {window.start, window.end} <= columns
+
+    def _is_of_window(self, key: Expression) -> bool:
+        return self._window_part(key) is not None
+
+    def _window_part(self, found: Expression) -> int | None:
+        """Which column of their window an expression is."""
+        window = self.inner.relation.window
+        if window is None or not isinstance(found, Reference):
+            return None
+        if found.index in (window.start, window.end):
+            return int(found.index == window.end)
+        # `window_time` is the column behind the end of the window, unless the query has dropped it.
+        is_last = self.inner.relation.names[found.index] == "window_time"
+        return 2 if is_last and found.index in self.inner.relation.times else None
+
+    @cached_property
+    def _window_types(self) -> list[DataType]:
+        assert self._window is not None, "there is a window"
+        relation = self.inner.relation
+        if self._window.call is not None:
+            in_local_time = relation.types[self._window.time].name == "TIMESTAMP_LTZ"
+        else:
+            assert relation.window is not None, "rows have windows"
+            in_local_time = relation.window.in_local_time
+        return [field.data_type for field in window_fields(in_local_time)]
+
+    # ---------------------------------------------------------------------------- expressions
+
+    def key(self, node: Node) -> Expression | None:
+        """A key, or a column of the window, that an expression is; None if it is none."""
+        if isinstance(node, Call) and node.name in ("GROUPING", "GROUPING_ID"):
+            return self._which_are_missing(node)
+        if node in self._missing:
+            return Constant(with_nullability(self._missing[node].data_type, True), None)
+        if node in self._key_nodes:
+            index = self._key_nodes[node]
+            return Reference(self._keys[index].data_type, index)
+        if isinstance(node, Name):
+            bound = self.inner.bind(node)
+            if bound in self._missing.values():
+                return Constant(with_nullability(bound.data_type, True), None)
+            if bound in self._keys:
+                return Reference(bound.data_type, self._keys.index(bound))
+            part = None if self._window is None else self._window_part(bound)
+            return None if part is None else self._of_window(part)
+        if isinstance(node, Call) and self._window is not None and self._window.call is not None:
+            window_kind, _, part_name = node.name.partition("_")
+            window = self._window.call
+            if window_kind == window.name and part_name in _WINDOW_PARTS:
+                if not self._window.width:
+                    raise self.inner.text.error(
+                        "windows of rows have no start, end or time", node.position
+                    )
+                if node.arguments != window.arguments:
+                    raise self.inner.text.error(
+                        f"{node.name} has other arguments than {window_kind} in GROUP BY",
+                        node.position,
+                    )
+                return self._of_window(_WINDOW_PARTS[part_name])
+        return None
+
+    def _which_are_missing(self, node: Call) -> Expression:
+        """A bit for each key of GROUPING: whether this grouping set is without it."""
+        bits = 0
+        for argument in node.arguments:
+            if argument not in self._missing and argument not in self._key_nodes:
+                raise self.inner.text.error(
+                    f"{node.name} takes what the query is grouped by", argument.position
+                )
+            bits = bits * 2 + (argument in self._missing)
+        return Constant(DataTypes.BIGINT(False), bits)
+
+    def _of_window(self, part: int) -> Expression:
+        return Reference(self._window_types[part], len(self._keys) + part)
+
+    def aggregate(self, node: Call) -> Expression:
+        """An aggregate of the groups."""
+        aggregate = self._bound_aggregate(node)
+        if aggregate not in self._aggregates:
+            self._aggregates.append(aggregate)
+        before = len(self._keys) + (0 if self._window is None else self._window.width)
+        return Reference(aggregate.data_type, before + self._aggregates.index(aggregate))
+
+    def _bound_aggregate(self, node: Call) -> BoundAggregate:
+        if node.order_by or node.ignore_nulls:
+            clause = "ORDER BY" if node.order_by else "IGNORE NULLS"
+            raise self.inner.text.error(f"{clause} is not supported for {node.name}", node.position)
+        condition = None
+        if node.condition is not None:
+            condition = self.inner.condition(node.condition, "FILTER")
+        return bound_aggregate(self.inner, node, condition)
+
+    # -------------------------------------------------------------------------------- relation
+
+    def relation(self) -> Relation:
+        """What computes the groups."""
+        source, keys = self.inner.relation, self._keys
+        extra: list[Expression] = []
+        windows = None
+        if self._window is not None:
+            windows = self._window.windows
+            if self._window.call is not None:
+                extra = [source.reference(self._window.time)]
+            else:
+                assert source.window is not None, "rows have windows"
+                extra = [source.reference(source.window.start), source.reference(source.window.end)]
+        columns: list[Expression] = []
+        arguments = [
+            x
+            for aggregate in self._aggregates
+            for x in (*aggregate.arguments, aggregate.condition)
+            if x
+        ]
+        for one in [*keys, *arguments, *extra]:
+            if one not in columns or one in extra:
+                columns.append(one)
+        if self._window is not None and self._window.call is None:
+            beneath = _beneath_windows(source, columns[: -len(extra)])
+            if beneath is not None and self._has_sessions_of_keys(source):
+                source, others, windows, time = beneath
+                columns = [*others, time]
+        table = project(source, [(f"${n}", column) for n, column in enumerate(columns)])
+        return self._over(table, windows)
+
+    def _has_sessions_of_keys(self, relation: Relation) -> bool:
+        """Whether a session is a group: not where it is one of more, or less, than the keys."""
+        keys: list[Expression] = self._keys
+        while isinstance(relation, Calc):
+            inner = tuple([one for _, one in relation.columns])
+            keys = [substitute(key, inner) for key in keys]
+            relation = relation.input
+        if not isinstance(relation, AssignWindows) or relation.windows.kind != "SESSION":
+            return True
+        return {key.index for key in keys if isinstance(key, Reference)} == set(relation.keys)
+
+    def _over(self, table: Relation, windows: Windows | RowWindows | None) -> Relation:
+        """The aggregation of a table whose columns are all that is needed."""
+        places = self._places()
+        keys = tuple([places[key] for key in self._keys])
+        aggregates = tuple(
+            [
+                Aggregate(
+                    aggregate.name,
+                    tuple([places[x] for x in aggregate.arguments]),
+                    aggregate.data_type,
+                    aggregate.distinct,
+                    None if aggregate.condition is None else places[aggregate.condition],
+                    aggregate.function,
+                )
+                for aggregate in self._aggregates
+            ]
+        )
+        labels = tuple([f"$key{n}" for n in range(len(keys))])
+        labels += tuple([f"$agg{n}" for n in range(len(aggregates))])
+        if self._window is None:
+            return GroupAggregate(table, keys, aggregates, labels)
+        time = len(table.fields) - 1
+        if isinstance(windows, RowWindows):
+            return RowWindowAggregate(table, keys, aggregates, labels, time, windows)
+        return WindowAggregate(table, keys, aggregates, labels, time, windows)
+
+    def _places(self) -> dict[Expression, int]:
+        """Where the expressions are in the table that is aggregated."""
+        places: dict[Expression, int] = {}
+        for key in self._keys:
+            places.setdefault(key, len(places))
+        for aggregate in self._aggregates:
+            for argument in (*aggregate.arguments, aggregate.condition):
+                if argument is not None:
+                    places.setdefault(argument, len(places))
+        return places
+
+
+def _beneath_windows(
+    relation: Relation, columns: list[Expression]
+) -> tuple[Relation, list[Expression], Windows, Expression] | None:
+    """What windows are assigned to, and the columns over that; None if they look at windows."""
+    while isinstance(relation, Calc) and relation.condition is None:
+        inner = tuple([one for _, one in relation.columns])
+        columns = [substitute(column, inner) for column in columns]
+        relation = relation.input
+    if not isinstance(relation, AssignWindows):
+        return None
+    width = len(relation.input.fields)
+    if any(max(references(column), default=0) >= width for column in columns):
+        return None
+    return relation.input, columns, relation.windows, relation.input.reference(relation.time)
+
+
+def bound_aggregate(
+    binder: ExpressionBinder, node: Call, condition: Expression | None
+) -> BoundAggregate:
+    """An aggregate with typed arguments.
+
+    Raises:
+        SqlError: it does not go with them.
+    """
+    arguments = [argument for argument in node.arguments if not isinstance(argument, Star)]
+    bound = [binder.bind(argument) for argument in arguments]
+    user = binder.functions.function(node.name)
+    if isinstance(user, AggregateFunctionWrapper):
+        function = user.taking([one.data_type for one in bound], binder.functions.zone)
+        return BoundAggregate(
+            node.name, tuple(bound), user.result_type, node.distinct, condition, function
+        )
+    most, result_type = AGGREGATES[node.name]
+    is_count = node.name == "COUNT"
+    if len(bound) > most and not (is_count and node.distinct) or not (bound or is_count):
+        raise binder.text.error(f"{node.name} does not take {len(bound)} arguments", node.position)
+    result = result_type([one.data_type for one in bound])
+    if result is None:
+        given = " and ".join([str(one.data_type) for one in bound])
+        raise binder.text.error(f"{node.name} does not go with {given}", node.position)
+    return BoundAggregate(node.name, tuple(bound), result, node.distinct, condition)
+
+
+class GroupBinder(ExpressionBinder):
+    """Binds expressions over groups: of keys, windows and aggregates."""
+
+    def __init__(self, grouping: Grouping, is_aggregate: Callable[[str], bool]) -> None:
+        inner = grouping.inner
+        super().__init__(inner.text, inner.relation, inner.scope, inner.functions)
+        self._grouping = grouping
+        self._is_aggregate = is_aggregate
+
+    def bind(self, node: Node) -> Expression:  # type: ignore[override]
+        """The typed expression; see `ExpressionBinder.bind`."""
+        key = self._grouping.key(node)
+        if key is not None:
+            return key
+        if isinstance(node, Call) and node.over is None and self._is_aggregate(node.name):
+            return self._grouping.aggregate(node)
+        if isinstance(node, Name):
+            raise self.text.error(
+                f"the column {'.'.join(node.parts)!r} is neither grouped by nor aggregated",
+                node.position,
+                "add it to GROUP BY, or take MAX(...) of it, say",
+            )
+        return super().bind(node)

@@ -1,0 +1,224 @@
+"""MATCH_RECOGNIZE: expressions over the rows of a match, and the pattern that these follow."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Final
+
+from flowyarn.table.binder.expression_binder import ExpressionBinder
+from flowyarn.table.binder.grouping import bound_aggregate
+from flowyarn.table.binder.time_windows import interval_ms, time_column
+from flowyarn.table.plan.aggregates import Aggregate
+from flowyarn.table.plan.expressions import Expression, Reference, shifted
+from flowyarn.table.plan.ordering import Match, Order, Pick, Variable
+from flowyarn.table.plan.relations import ROWTIME, Relation
+from flowyarn.table.sql.nodes import (
+    Call,
+    Literal,
+    MatchRecognize,
+    Name,
+    Node,
+    SortItem,
+    Star,
+    rewritten,
+)
+
+#: Functions of the SQL standard that are missing, in Flink as well.
+_ABSENT: Final = ("PREV", "NEXT", "CLASSIFIER", "MATCH_NUMBER")
+
+
+class MatchBinder(ExpressionBinder):
+    """Binds expressions over a match. What they take of its rows are `picks`, which they refer to.
+
+    Args:
+        inner: binds expressions over one row.
+        variables: the names of the pattern's variables.
+        is_aggregate: says of a function whether it is one.
+    """
+
+    def __init__(
+        self, inner: ExpressionBinder, variables: list[str], is_aggregate: Callable[[str], bool]
+    ) -> None:
+        super().__init__(inner.text, inner.relation, inner.scope, inner.functions)
+        self.picks: list[Pick] = []
+        self._inner = inner
+        self._variables = variables
+        self._is_aggregate = is_aggregate
+
+    def bind(self, node: Node) -> Expression:  # type: ignore[override]
+        """The typed expression; see `ExpressionBinder.bind`."""
+        if isinstance(node, Name):
+            return self._one_row(node, from_end=True, offset=0)
+        if isinstance(node, Call) and node.over is None:
+            if node.name in ("FIRST", "LAST") and 0 < len(node.arguments) < 3:
+                return self._one_row(node.arguments[0], node.name == "LAST", self._offset(node))
+            if node.name == "MATCH_ROWTIME":
+                return self._rowtime(node)
+            if node.name == "MATCH_PROCTIME" and not node.arguments:
+                return super().bind(replace(node, name="PROCTIME"))
+            if node.name in _ABSENT:
+                raise self.text.error(f"{node.name} is not supported", node.position)
+            if self._is_aggregate(node.name):
+                return self._aggregate(node)
+        return super().bind(node)
+
+    def _picked(self, pick: Pick) -> Expression:
+        if pick not in self.picks:
+            self.picks.append(pick)
+        return Reference(pick.data_type, self.picks.index(pick))
+
+    def _one_row(self, node: Node, from_end: bool, offset: int) -> Expression:
+        variable, plain = self._of_one_variable(node)
+        return self._picked(Pick(variable, (self._inner.bind(plain),), from_end, offset))
+
+    def _offset(self, node: Call) -> int:
+        if len(node.arguments) == 1:
+            return 0
+        offset = node.arguments[1]
+        if isinstance(offset, Literal) and type(offset.value) is int and offset.value >= 0:
+            return offset.value
+        raise self.text.error(f"the offset of {node.name} is a number of rows", offset.position)
+
+    def _rowtime(self, node: Call) -> Expression:
+        times = self.relation.times
+        if len(node.arguments) > 1:
+            raise self.text.error("MATCH_ROWTIME takes one column", node.position)
+        if node.arguments:
+            column = self._inner.bind(node.arguments[0])
+            index_of_time = column.index if isinstance(column, Reference) else -1
+        else:
+            index_of_time = next(
+                (index for index, time_kind in times.items() if time_kind == ROWTIME), -1
+            )
+        if times.get(index_of_time) != ROWTIME:
+            raise self.text.error("MATCH_ROWTIME needs rows with event time", node.position)
+        return self._picked(Pick("", (self.relation.reference(index_of_time),)))
+
+    def _aggregate(self, node: Call) -> Expression:
+        for clause, is_there in (("DISTINCT", node.distinct), ("FILTER", node.condition)):
+            if is_there:
+                raise self.text.error(
+                    f"{clause} is not supported for {node.name} in MATCH_RECOGNIZE", node.position
+                )
+        variable, plain = self._of_one_variable(node)
+        assert isinstance(plain, Call), "it stays one"
+        bound = bound_aggregate(self._inner, plain, None)
+        aggregate = Aggregate(
+            bound.name,
+            tuple(range(len(bound.arguments))),
+            bound.data_type,
+            function=bound.function,
+        )
+        return self._picked(Pick(variable, bound.arguments, aggregate=aggregate))
+
+    def _of_one_variable(self, node: Node) -> tuple[str, Node]:
+        """The variable whose rows an expression is about, and the expression without it."""
+        names: set[str] = set()
+
+        def change(one: Node) -> Node | None:
+            if isinstance(one, Star) and one.qualifier:
+                names.add(one.qualifier[0])
+                return Star(position=one.position)
+            if not isinstance(one, Name):
+                return None
+            if len(one.parts) > 1 and one.parts[0] in self._variables:
+                names.add(one.parts[0])
+                return replace(one, parts=one.parts[1:])
+            names.add("")
+            return one
+
+        plain = rewritten(node, change)
+        if len(names) > 1:
+            raise self.text.error(
+                "one value is of the rows of one variable",
+                node.position,
+                "take each by itself: LAST(A.x) + LAST(B.x)",
+            )
+        return next(iter(names), ""), plain
+
+
+def matched(
+    node: MatchRecognize, inner: ExpressionBinder, is_aggregate: Callable[[str], bool]
+) -> tuple[Relation, list[tuple[str, Expression]]]:
+    """The relation that MATCH_RECOGNIZE means, and the columns over it.
+
+    Raises:
+        SqlError: it is wrong, or more than is supported.
+    """
+    text, relation = inner.text, inner.relation
+    if relation.is_updating:
+        raise text.error("rows that may change follow no pattern", node.position)
+    order = tuple([_order(one, inner) for one in node.order_by])
+    first = node.order_by[0]
+    time_column(relation, relation.reference(order[0].column), first.expression, text)
+    if order[0].descending:
+        raise text.error("patterns are looked for in the order of time, ascending", first.position)
+    names = [one.variable for one in node.pattern]
+    _check(node, names, inner)
+    defined = dict(node.define)
+    variables = []
+    for step in node.pattern:
+        binder = MatchBinder(inner, names, is_aggregate)
+        condition = None
+        if step.variable in defined:
+            condition = binder.condition(defined[step.variable], "DEFINE")
+        variables.append(
+            Variable(
+                step.variable, step.least, step.most, step.greedy, tuple(binder.picks), condition
+            )
+        )
+    measures = MatchBinder(inner, names, is_aggregate)
+    values = [(measure.alias or "", measures.bind(measure.expression)) for measure in node.measures]
+    keys = [_column(one, inner, "PARTITION BY") for one in node.partition_by]
+    within = None if node.within is None else interval_ms(node.within, text)
+    match = Match(
+        relation,
+        tuple(keys),
+        order,
+        tuple(variables),
+        node.skip,
+        node.skip_to,
+        within,
+        tuple(measures.picks),
+    )
+    columns: list[tuple[str, Expression]] = [
+        (relation.names[key], match.reference(place)) for place, key in enumerate(keys)
+    ]
+    return match, [*columns, *[(name, shifted(one, len(keys))) for name, one in values]]
+
+
+def _column(node: Node, inner: ExpressionBinder, clause: str) -> int:
+    bound = inner.bind(node)
+    if not isinstance(bound, Reference):
+        raise inner.text.error(f"{clause} of MATCH_RECOGNIZE takes columns", node.position)
+    return bound.index
+
+
+def _order(item: SortItem, inner: ExpressionBinder) -> Order:
+    nulls_first = not item.descending if item.nulls_first is None else item.nulls_first
+    return Order(_column(item.expression, inner, "ORDER BY"), item.descending, nulls_first)
+
+
+def _check(node: MatchRecognize, names: list[str], inner: ExpressionBinder) -> None:
+    """Refuse patterns that mean nothing, or that the automaton cannot follow."""
+    text = inner.text
+    for name in names:
+        if names.count(name) > 1:
+            raise text.error(f"the variable {name!r} is in the pattern twice", node.position)
+    if node.skip_to and node.skip_to not in names:
+        raise text.error(f"the pattern has no variable {node.skip_to!r}", node.position)
+    for step in node.pattern:
+        if step.most is not None and (step.most < step.least or not step.most):
+            raise text.error(f"{step.variable} occurs never", step.position)
+        if not step.greedy and (step.least, step.most) == (0, 1):
+            raise text.error("a reluctant optional variable (??) is not supported", step.position)
+    if not any(one.least for one in node.pattern):
+        raise text.error("the pattern would match no rows at all", node.position)
+    last = node.pattern[-1]
+    if last.greedy and last.least != last.most and last.most != 1:
+        raise text.error(
+            "the last variable of a pattern would never know that it has all its rows",
+            last.position,
+            f"let another one follow, or take the first match: {last.variable}+?",
+        )

@@ -1,0 +1,311 @@
+"""Functions with OVER: row numbers, and functions of the rows around each row."""
+
+from __future__ import annotations
+
+import datetime
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from decimal import Decimal
+from typing import Any, Final
+
+from flowyarn.errors import SqlError
+from flowyarn.records.data_types import DataTypes
+from flowyarn.table.binder.builder import identity, project, unsorted
+from flowyarn.table.binder.expression_binder import ExpressionBinder, adapted
+from flowyarn.table.binder.grouping import BoundAggregate, bound_aggregate
+from flowyarn.table.functions.aggregates import AGGREGATES
+from flowyarn.table.functions.analytic import PLACES
+from flowyarn.table.functions.type_rules import FLOATS, NUMBERS, can_cast
+from flowyarn.table.plan.aggregates import Aggregate
+from flowyarn.table.plan.expressions import Constant, Expression, Reference, rewrite
+from flowyarn.table.plan.ordering import Frame, Order, OverAggregate, Rank
+from flowyarn.table.plan.relations import Relation
+from flowyarn.table.sql.nodes import Call, Cast, FrameBound, Literal, Over, SortItem
+from flowyarn.table.sql.nodes import Frame as FrameNode
+from flowyarn.table.sql.tokens import SqlText
+from flowyarn.table.udf import AggregateFunctionWrapper
+
+#: Temporary numbers of columns that are added later begin here.
+_LATER: Final = 1 << 24
+
+#: Functions that need only earlier rows: the streaming operator supports these.
+_OF_THE_PAST: Final = (*AGGREGATES, "LAG")
+
+
+@dataclass(frozen=True)
+class _Sorted:
+    """An expression to sort by."""
+
+    expression: Expression
+    descending: bool
+    nulls_first: bool
+
+
+@dataclass(frozen=True)
+class _Window:
+    """What OVER says, with typed expressions."""
+
+    keys: tuple[Expression, ...]
+    order: tuple[_Sorted, ...]
+    frame: Frame
+
+
+class OverCalls:
+    """The calls with OVER of a SELECT. Each becomes a column behind those of its relation.
+
+    Args:
+        named: the windows of the WINDOW clause.
+    """
+
+    def __init__(self, named: tuple[tuple[str, Over], ...]) -> None:
+        self._named = dict(named)
+        #: Window -> its functions. `None` stands for ROW_NUMBER.
+        self._windows: dict[_Window, list[BoundAggregate | None]] = {}
+        #: (window, function) -> the temporary number of its column, and the call in the text.
+        self._columns: dict[tuple[_Window, BoundAggregate | None], tuple[int, Call]] = {}
+        self._text = SqlText("")
+
+    def column(self, node: Call, binder: ExpressionBinder) -> Expression:
+        """The column that a call becomes, which `complete` puts in its place."""
+        self._text = binder.text
+        over = node.over
+        assert over is not None, "the caller looked"
+        if over.name is not None:
+            if over.name not in self._named:
+                raise binder.text.error(f"there is no window {over.name!r}", node.position)
+            over = self._named[over.name]
+        window = _Window(
+            tuple([binder.bind(one) for one in over.partition_by]),
+            tuple([_sorted(one, binder) for one in over.order_by]),
+            _frame(over, binder),
+        )
+        function = None
+        if node.name in PLACES:
+            # These functions look at all rows of the partition.
+            window = replace(window, frame=Frame("ROWS"))
+        if node.name != "ROW_NUMBER" or not window.order:
+            function = _function(node, binder)
+        call = (window, function)
+        if call not in self._columns:
+            self._columns[call] = (_LATER + len(self._columns), node)
+            self._windows.setdefault(window, []).append(function)
+        data_type = DataTypes.BIGINT(False) if function is None else function.data_type
+        return Reference(data_type, self._columns[call][0])
+
+    def complete(
+        self, relation: Relation, columns: list[tuple[str, Expression]]
+    ) -> tuple[Relation, list[tuple[str, Expression]]]:
+        """The relation with a column for each call, and columns that name them there."""
+        places: dict[int, int] = {}
+        if self._windows:
+            relation = unsorted(relation)
+        for window, functions in self._windows.items():
+            known = [function for function in functions if function is not None]
+            if known:
+                relation = self._with_functions(relation, window, known)
+                first = len(relation.fields) - len(known)
+                for place, one in enumerate(known, start=first):
+                    places[self._columns[window, one][0]] = place
+            if None in functions:
+                relation = _numbered(*_prepared(relation, window, ()))
+                places[self._columns[window, None][0]] = len(relation.fields) - 1
+
+        def place_of(one: Expression) -> Expression | None:
+            if isinstance(one, Reference) and one.index in places:
+                return replace(one, index=places[one.index])
+            return None
+
+        return relation, [(name, rewrite(one, place_of)) for name, one in columns]
+
+    def _with_functions(
+        self, relation: Relation, window: _Window, functions: list[BoundAggregate]
+    ) -> Relation:
+        used = [
+            x
+            for function in functions
+            for x in (*function.arguments, function.condition)
+            if x is not None
+        ]
+        relation, keys, order, places = _prepared(relation, window, used)
+        aggregates = [
+            Aggregate(
+                function.name,
+                tuple([places[x] for x in function.arguments]),
+                function.data_type,
+                function.distinct,
+                None if function.condition is None else places[function.condition],
+                function.function,
+            )
+            for function in functions
+        ]
+        obstacle = self._obstacle(relation, window, order, functions)
+        return OverAggregate(relation, keys, order, tuple(aggregates), window.frame, obstacle)
+
+    def _obstacle(
+        self,
+        relation: Relation,
+        window: _Window,
+        order: tuple[Order, ...],
+        functions: list[BoundAggregate],
+    ) -> SqlError | None:
+        """Why rows have to wait for all others; None if each can be answered when it comes."""
+        coming = [
+            function
+            for function in functions
+            if not function.function and function.name not in _OF_THE_PAST
+        ]
+        by_time = len(order) == 1 and order[0].column in relation.times and not order[0].descending
+        if not coming and by_time and window.frame.last == 0:
+            return None
+        node = self._columns[window, (coming or functions)[0]][1]
+        if coming:
+            reason = f"{node.name} with OVER depends on rows that are still to come"
+        elif not order:
+            reason = f"{node.name} with OVER needs ORDER BY"
+        elif not by_time:
+            reason = "aggregates with OVER are in the order of time: ORDER BY one time attribute"
+        else:
+            reason = "a frame ends at the CURRENT ROW"
+        return self._text.error(
+            reason,
+            node.position,
+            "it works where input ends: SET 'execution.runtime-mode' = 'batch'",
+        )
+
+
+def _function(node: Call, binder: ExpressionBinder) -> BoundAggregate:
+    """The function of a call, with typed arguments."""
+    user = binder.functions.function(node.name)
+    is_aggregate = node.name in AGGREGATES or isinstance(user, AggregateFunctionWrapper)
+    if not is_aggregate and node.name not in PLACES:
+        raise binder.text.error(
+            f"{node.name} with OVER is not supported",
+            node.position,
+            f"aggregates are, and {', '.join(PLACES)}",
+        )
+    # The call may have other clauses, which would be ignored here without an error.
+    binder.check_plain(
+        replace(
+            node,
+            over=None,
+            distinct=node.distinct and not is_aggregate,
+            condition=None if is_aggregate else node.condition,
+        )
+    )
+    if is_aggregate:
+        condition = None
+        if node.condition is not None:
+            condition = binder.condition(node.condition, "FILTER")
+        return bound_aggregate(binder, replace(node, over=None), condition)
+    least, most, result_type = PLACES[node.name]
+    if not least <= len(node.arguments) <= most:
+        raise binder.text.error(
+            f"{node.name} does not take {len(node.arguments)} arguments", node.position
+        )
+    arguments = [binder.bind(argument) for argument in node.arguments]
+    if node.name == "NTILE" or len(arguments) > 1:
+        count = arguments[-1 if node.name == "NTILE" else 1]
+        if not isinstance(count, Constant) or type(count.value) is not int or count.value < 0:
+            raise binder.text.error(f"{node.name} needs a whole number", node.position)
+    if len(arguments) == 3:
+        value, default = arguments[0].data_type, arguments[2].data_type
+        if value.name == "NULL" or not can_cast(default, value):
+            raise binder.text.error(
+                f"the default value of {node.name} has type {default}, not {value}",
+                node.position,
+                "CAST both to the same type",
+            )
+        arguments[2] = adapted(arguments[2], arguments[0].data_type)
+    data_type = result_type([argument.data_type for argument in arguments])
+    return BoundAggregate(node.name, tuple(arguments), data_type, False, None)
+
+
+def _prepared(
+    relation: Relation, window: _Window, used: Sequence[Expression]
+) -> tuple[Relation, tuple[int, ...], tuple[Order, ...], dict[Expression, int]]:
+    """A relation that has all that a window needs as columns: its keys, its order, and where
+    expressions are."""
+    places: dict[Expression, int] = {}
+    columns = identity(relation)
+    for one in [*window.keys, *[item.expression for item in window.order], *used]:
+        if isinstance(one, Reference):
+            places[one] = one.index
+        elif one not in places:
+            places[one] = len(columns)
+            columns.append((f"$over{len(columns)}", one))
+    keys = tuple([places[key] for key in window.keys])
+    order = tuple(
+        [Order(places[one.expression], one.descending, one.nulls_first) for one in window.order]
+    )
+    return project(relation, columns), keys, order, places
+
+
+def _numbered(
+    relation: Relation, keys: tuple[int, ...], order: tuple[Order, ...], _: dict[Expression, int]
+) -> Relation:
+    """Rows with their number."""
+    window = relation.window
+    return Rank(
+        relation,
+        keys,
+        order,
+        numbered=True,
+        latest_first=order[0].column in relation.times and order[0].descending,
+        windowed=window is not None and window.in_event_time and window.end in keys,
+    )
+
+
+def _sorted(item: SortItem, binder: ExpressionBinder) -> _Sorted:
+    nulls_first = not item.descending if item.nulls_first is None else item.nulls_first
+    return _Sorted(binder.bind(item.expression), item.descending, nulls_first)
+
+
+def _frame(over: Over, binder: ExpressionBinder) -> Frame:
+    """The rows that count, as OVER says."""
+    node = over.frame
+    if node is None:
+        return Frame() if over.order_by else Frame("ROWS", None, None)
+    first, last = [_offset(one, node, over, binder) for one in (node.start, node.end)]
+    begin, end = _edge(first, node.start), _edge(last, node.end)
+    if begin > end or begin == math.inf or end == -math.inf:
+        raise binder.text.error("this frame ends before it begins", node.position)
+    return Frame(node.unit, first, last)
+
+
+def _edge(offset: Any, bound: FrameBound) -> float:
+    """One end of a frame as a number, to compare it with the other one."""
+    if offset is None:
+        return -math.inf if bound.preceding else math.inf
+    return offset.total_seconds() if isinstance(offset, datetime.timedelta) else float(offset)
+
+
+def _offset(bound: FrameBound, node: FrameNode, over: Over, binder: ExpressionBinder) -> Any:
+    """How far one end of a frame is behind a row."""
+    written = bound.offset
+    while isinstance(written, Cast):
+        written = written.value
+    if written is None:
+        return None
+    value = written.value if isinstance(written, Literal) else None
+    if value in (0, datetime.timedelta()):
+        return 0
+    fits = type(value) is int and value > 0
+    if node.unit == "RANGE" and len(over.order_by) == 1:
+        type_name = binder.bind(over.order_by[0].expression).data_type.name
+        if isinstance(value, datetime.timedelta):
+            fits = type_name == "DATE" or type_name.startswith("TIMESTAMP")
+        else:
+            is_number = isinstance(written, Literal) and written.data_type.name in NUMBERS
+            fits = is_number and type_name in NUMBERS
+            if fits:
+                value = float(value) if type_name in FLOATS else Decimal(str(value))  # type: ignore[arg-type]
+    elif node.unit == "RANGE":
+        fits = False
+    if not fits or value is None:
+        raise binder.text.error(
+            "a frame begins and ends so many ROWS, or an INTERVAL or difference (RANGE) of the one "
+            "column in ORDER BY, from the current row",
+            node.position,
+        )
+    return -value if bound.preceding else value

@@ -1,0 +1,438 @@
+"""Syntax trees of queries become relations."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from itertools import chain, product
+from typing import Final
+
+from flowyarn.records.data_types import DataTypes, RowField
+from flowyarn.table.binder.builder import beside, filtered, identity, join, project, unsorted
+from flowyarn.table.binder.expression_binder import ExpressionBinder, adapted
+from flowyarn.table.binder.grouping import GROUP_WINDOWS, GroupBinder, Grouping
+from flowyarn.table.binder.lateral import LateralBinder
+from flowyarn.table.binder.over import OverCalls
+from flowyarn.table.binder.scope import InnerScope, Scope, renamed
+from flowyarn.table.binder.select_list import items_of, name_of, names_of
+from flowyarn.table.binder.source_binder import NOTHING, equals
+from flowyarn.table.binder.subqueries import (
+    ValueQueries,
+    conditions,
+    filters,
+    parts_of,
+    without_not,
+)
+from flowyarn.table.functions.aggregates import AGGREGATES
+from flowyarn.table.functions.type_rules import common_type
+from flowyarn.table.plan.aggregates import GroupAggregate
+from flowyarn.table.plan.expressions import (
+    Apply,
+    Constant,
+    Expression,
+    Reference,
+    conjunction,
+    shifted,
+)
+from flowyarn.table.plan.ordering import Order, Rank, Sort
+from flowyarn.table.plan.relations import Literals, Relation, Union
+from flowyarn.table.runtime.evaluation.rows import constant_value
+from flowyarn.table.sql.nodes import (
+    BoundTable,
+    Call,
+    Exists,
+    GroupingSets,
+    InQuery,
+    Join,
+    Literal,
+    Name,
+    Node,
+    Query,
+    Select,
+    SelectItem,
+    SetOperation,
+    SortItem,
+    TableFunction,
+    Values,
+)
+from flowyarn.table.udf import AggregateFunctionWrapper
+
+#: Literals that mark rows of the left and of the right query in set operations.
+_SIDES: Final = (Literal(0, DataTypes.INT(False)), Literal(1, DataTypes.INT(False)))
+
+
+class QueryBinder(LateralBinder):
+    """Binds queries; see `SourceBinder`."""
+
+    def query(self, query: Query) -> Relation:
+        """The relation that a query means.
+
+        Raises:
+            SqlError: it is not right, or says what is not supported.
+        """
+        if query.common:
+            inner = QueryBinder(self._text, self._tables, self._zone, self._common, self._batch)
+            for alias, one in query.common:
+                found = inner.query(one)
+                names = renamed(found, alias, "", self._text).names
+                columns = zip(names, found.references(), strict=True)
+                inner._common[alias.name] = project(found, list(columns))
+            return inner.query(replace(query, common=()))
+        if not query.order_by:
+            relation = self.body(query.body)
+            return relation if query.limit is None else _limited(relation, (), query)
+        relation, order, width = self._ordered(query)
+        if query.limit is None and not query.offset:
+            relation = Sort(relation, order)
+        else:
+            relation = _limited(relation, order, query)
+        return project(relation, identity(relation)[:width])
+
+    def _ordered(self, query: Query) -> tuple[Relation, tuple[Order, ...], int]:
+        """A query's body with the columns by which it is sorted; how many of them are its own."""
+        items, hidden = query.order_by, []
+        body = query.body
+        if isinstance(body, Select):
+            shown = [one.alias or name_of(one.expression) for one in body.items]
+            for item in items:
+                name = item.expression
+                is_shown = (
+                    isinstance(name, Name) and len(name.parts) == 1 and name.parts[0] in shown
+                )
+                if not is_shown and not isinstance(name, Literal):
+                    hidden.append(name)
+        relation = self.body(body, tuple(hidden))
+        width = len(relation.fields) - len(hidden)
+        binder = ExpressionBinder(self._text, relation, Scope.of(relation), self._tables)
+        order, next_hidden = [], width
+        for item in items:
+            if item.expression in hidden:
+                column = next_hidden
+                next_hidden += 1
+            else:
+                column = self._shown(item, binder)
+            order.append(_order(item, column))
+        return relation, tuple(order), width
+
+    def _shown(self, item: SortItem, binder: ExpressionBinder) -> int:
+        """A column of the result, by its name or number."""
+        name = item.expression
+        if isinstance(name, Literal) and type(name.value) is int:
+            if not 0 < name.value <= len(binder.relation.fields):
+                raise self._text.error(f"there is no column {name.value}", name.position)
+            return name.value - 1
+        bound = binder.bind(name)
+        if not isinstance(bound, Reference):
+            raise self._text.error("only columns of the result can be sorted by", name.position)
+        return bound.index
+
+    # ----------------------------------------------------------------------------------- bodies
+
+    def body(self, node: Node, hidden: tuple[Node, ...] = ()) -> Relation:
+        """A SELECT, VALUES or UNION; `hidden` are further columns of a SELECT."""
+        if isinstance(node, Query):
+            return self.query(node)
+        if isinstance(node, Values):
+            return self._values(node)
+        if isinstance(node, SetOperation):
+            return self._set_operation(node)
+        assert isinstance(node, Select), f"{node} is no query"
+        return self._select(node, hidden)
+
+    def _values(self, node: Values) -> Relation:
+        binder = self._binder(NOTHING, Scope.of(NOTHING))
+        rows = [[binder.bind(value) for value in row] for row in node.rows]
+        if len({len(row) for row in rows}) != 1:
+            raise self._text.error("rows of VALUES have different lengths", node.position)
+        types = [common_type([value.data_type for value in column]) for column in zip(*rows)]  # noqa: B905
+        if None in types:
+            raise self._text.error(
+                f"column {types.index(None) + 1} of VALUES has no common type", node.position
+            )
+        values = [
+            tuple([constant_value(adapted(value, t), self._zone) for value, t in zip(row, types)])  # type: ignore[arg-type]  # noqa: B905
+            for row in rows
+        ]
+        fields = tuple([RowField(f"EXPR${n}", t) for n, t in enumerate(types) if t])
+        return Literals(fields, tuple(values))
+
+    def _set_operation(self, node: SetOperation) -> Relation:
+        parts = [self.body(node.left), self.body(node.right)]
+        if len(parts[0].fields) != len(parts[1].fields):
+            counts = " and ".join([str(len(part.fields)) for part in parts])
+            raise self._text.error(f"{node.kind} of {counts} columns", node.position)
+        if node.kind == "UNION":
+            return self.union(parts, node, distinct=not node.all_rows)
+        return self._compared(parts, node)
+
+    def _compared(self, parts: Sequence[Relation], node: SetOperation) -> Relation:
+        """INTERSECT and EXCEPT: rows grouped by all columns, by the sides that have them.
+
+        With ALL a row is there as often as both sides have it, or more often than the other has it.
+        """
+        columns = [f"${n}" for n in range(len(parts[0].fields))]
+        sides = [
+            project(
+                part,
+                [
+                    *zip(columns, part.references(), strict=True),
+                    ("$side", Constant(DataTypes.INT(False), side)),
+                ],
+            )
+            for side, part in enumerate(parts)
+        ]
+        keys = [Name((column,)) for column in columns]
+        named = [SelectItem(*one) for one in zip(keys, parts[0].names, strict=True)]
+        united, side = BoundTable(self.union(sides, node)), Name(("$side",))
+        if not node.all_rows:
+            first, last = [Call(name, (side,)) for name in ("MIN", "MAX")]
+            having = Call("<>", (first, last))
+            if node.kind == "EXCEPT":
+                having = Call("=", (last, _SIDES[0]))
+            return self.body(Select(tuple(named), united, group_by=tuple(keys), having=having))
+        counts = [Call("COUNT", condition=Call("=", (side, one))) for one in _SIDES]
+        times = Call("$TIMES", (Call("-" if node.kind == "EXCEPT" else "LEAST", tuple(counts)),))
+        items = (*map(SelectItem, keys, columns), SelectItem(times, "$times"))
+        counted = BoundTable(self.body(Select(items, united, group_by=tuple(keys))))
+        each = TableFunction(Call("UNNEST", (Name(("$times",)),)))
+        return self.body(Select(tuple(named), Join("CROSS", counted, each)))
+
+    def union(self, parts: Sequence[Relation], node: Node, distinct: bool = False) -> Relation:
+        """The rows of relations with as many columns, in types that hold all of them."""
+        types = []
+        for index, columns in enumerate(zip(*[part.types for part in parts], strict=True)):
+            common = common_type(columns)
+            if common is None:
+                given = " and ".join(map(str, columns))
+                raise self._text.error(f"column {index + 1} of UNION is {given}", node.position)
+            types.append(common)
+        names = parts[0].names
+        alike = [
+            project(
+                unsorted(part),
+                [
+                    (n, adapted(c, t))
+                    for n, c, t in zip(names, part.references(), types, strict=True)
+                ],
+            )
+            for part in parts
+        ]
+        flat = [x for one in alike for x in (one.parts if isinstance(one, Union) else (one,))]
+        united = Union(tuple(flat))
+        return self.distinct(united) if distinct else united
+
+    @staticmethod
+    def distinct(relation: Relation) -> Relation:
+        """Each row once."""
+        keys = tuple(range(len(relation.fields)))
+        return GroupAggregate(relation, keys, (), tuple(relation.names))
+
+    # ----------------------------------------------------------------------------------- SELECT
+
+    def _select(self, select: Select, hidden: tuple[Node, ...]) -> Relation:
+        select = self._with_values(select)
+        relation, scope = self._source(select)
+        items = items_of(select, scope, self._text)
+        if hidden and select.distinct:
+            raise self._text.error(
+                "with DISTINCT only shown columns can be sorted by", select.position
+            )
+        items += [
+            SelectItem(one, f"$sort{n}", position=one.position) for n, one in enumerate(hidden)
+        ]
+        if self._is_grouped(select, items):
+            result = self._grouped(select, relation, scope, items)
+        else:
+            result = self._projected(self._binder(relation, scope), select, items, lambda: relation)
+        return self.distinct(result) if select.distinct else result
+
+    def _source(self, select: Select) -> tuple[Relation, Scope]:
+        """What a SELECT takes its rows from, filtered."""
+        if select.relation is None:
+            relation: Relation = NOTHING
+            scope = Scope.of(relation)
+        else:
+            relation, scope = self.source(select.relation)
+        for part in [] if select.where is None else filters(select.where):
+            inner, negated = without_not(part)
+            if isinstance(inner, InQuery | Exists):
+                relation = self._partners(inner, relation, scope, "ANTI" if negated else "SEMI")
+            else:
+                condition = self._binder(relation, scope).condition(part, "WHERE")
+                relation = filtered(relation, condition)
+        return relation, scope
+
+    def _with_values(self, select: Select) -> Select:
+        """A SELECT whose queries for single values are joined to its rows."""
+        is_grouped = self._is_grouped(select, select.items)
+        group_by = select.group_by or () if is_grouped else None
+        values = ValueQueries(self._text, self, select.relation, group_by)
+        changed = replace(
+            select,
+            items=values.replaced(select.items, is_grouped),
+            where=values.filter(select.where),
+            having=values.replaced(select.having, is_grouped),
+        )
+        return replace(changed, relation=values.beside())
+
+    def _as_plain(self, query: Query) -> Select | None:
+        """The SELECT of a query that only filters and computes; None for any other query."""
+        body = query.body
+        if not isinstance(body, Select) or query != Query(body):
+            return None
+        is_grouped = (
+            body.group_by is not None or body.having or any(map(self._aggregates, body.items))
+        )
+        return None if is_grouped else body
+
+    def _partners(
+        self, node: InQuery | Exists, relation: Relation, scope: Scope, kind: str
+    ) -> Relation:
+        """The rows for which a query gives rows, or none: IN and EXISTS."""
+        select, width = self._as_plain(node.query), len(relation.fields)
+        parts: list[Expression] = []
+        if select is not None and select.relation is not None:
+            # The conditions of a subquery may also refer to columns of the outer row.
+            other, inner = self.source(select.relation)
+            names = InnerScope(scope, inner, width)
+            binder = self._binder(beside(relation, other), names)
+            if select.where is not None:
+                parts = [binder.condition(part, "WHERE") for part in conditions(select.where)]
+            items = items_of(select, inner, self._text) if isinstance(node, InQuery) else []
+            columns = [binder.bind(item.expression) for item in items]
+        else:
+            other = self.query(node.query)
+            binder = self._binder(beside(relation, other), scope)
+            columns = [shifted(reference, width) for reference in other.references()]
+        if isinstance(node, InQuery):
+            parts += self._equal(node, columns, relation, scope, binder, kind == "ANTI")
+        return join(kind, relation, other, conjunction(parts))
+
+    def _equal(
+        self,
+        node: InQuery,
+        columns: list[Expression],
+        relation: Relation,
+        scope: Scope,
+        binder: ExpressionBinder,
+        or_unknown: bool,
+    ) -> list[Expression]:
+        """What has to be true for the value before IN, or a row of values, to be among others.
+
+        Args:
+            or_unknown: what is not known to be different may be equal.
+        """
+        value = node.value
+        is_row = isinstance(value, Call) and value.name == "ROW"
+        values = value.arguments if is_row else (value,)  # type: ignore[attr-defined]
+        if len(columns) != len(values):
+            raise self._text.error(
+                f"the query behind IN gives {len(columns)} columns, not {len(values)}",
+                node.position,
+            )
+        parts = []
+        for one, column in zip(values, columns, strict=True):
+            given = self._binder(relation, scope).bind(one)
+            equal: Expression = binder.built_in(equals(), [given, column], node)
+            for side in (given, column) if or_unknown and equal.data_type.nullable else ():
+                if side.data_type.nullable:
+                    unknown = Apply(DataTypes.BOOLEAN(False), "IS NULL", (side,))
+                    equal = Apply(equal.data_type, "OR", (equal, unknown))
+            parts.append(equal)
+        return parts
+
+    def _is_grouped(self, select: Select, items: Iterable[SelectItem]) -> bool:
+        """Whether a SELECT has rows of groups."""
+        has_clause = select.group_by is not None or select.having is not None
+        return has_clause or any(map(self._aggregates, items))
+
+    def _aggregates(self, node: Node) -> bool:
+        """Whether there is an aggregate in an expression."""
+        if isinstance(node, Call) and node.over is None and self.is_aggregate(node.name):
+            return True
+        return any(map(self._aggregates, parts_of(node)))
+
+    def is_aggregate(self, name: str) -> bool:
+        user = self._tables.function(name)
+        if user is not None:
+            return isinstance(user, AggregateFunctionWrapper)
+        return name in AGGREGATES
+
+    def _grouped(
+        self, select: Select, relation: Relation, scope: Scope, items: list[SelectItem]
+    ) -> Relation:
+        """A SELECT with GROUP BY or aggregates."""
+        given = select.group_by or ()
+        if not any(isinstance(one, GroupingSets) for one in given):
+            return self._group(select, relation, scope, items, given, ())
+        # Several ROLLUPs, CUBEs or GROUPING SETS mean every combination of their sets.
+        choices = [one.sets if isinstance(one, GroupingSets) else ((one,),) for one in given]
+        sets = [tuple(dict.fromkeys(chain(*chosen))) for chosen in product(*choices)]
+        return self._grouping_sets(select, relation, scope, items, sets)
+
+    def _grouping_sets(
+        self,
+        select: Select,
+        relation: Relation,
+        scope: Scope,
+        items: list[SelectItem],
+        sets: list[tuple[Node, ...]],
+    ) -> Relation:
+        """One grouping for each set; keys that are not in it are NULL.
+
+        As in Flink, no rows have no grand total: it is grouped by something that all rows have.
+        """
+        anything = Literal(True, DataTypes.BOOLEAN(False))
+        every = list(dict.fromkeys([key for one in sets for key in one]))
+        parts = []
+        for chosen in sets:
+            missing = tuple([key for key in every if key not in chosen])
+            keys = chosen or (anything,)
+            parts.append(self._group(select, relation, scope, items, keys, missing))
+        return self.union(parts, select)
+
+    def _group(
+        self,
+        select: Select,
+        relation: Relation,
+        scope: Scope,
+        items: list[SelectItem],
+        keys: tuple[Node, ...],
+        missing: tuple[Node, ...],
+    ) -> Relation:
+        for key in keys:
+            if isinstance(key, Call) and key.name in GROUP_WINDOWS and key.arguments:
+                relation = self.with_time(relation, scope, key.arguments[0])
+        grouping = Grouping(self._binder(unsorted(relation), scope), keys, missing)
+        binder = GroupBinder(grouping, self.is_aggregate)
+        having = None if select.having is None else binder.condition(select.having, "HAVING")
+        return self._projected(binder, select, items, lambda: filtered(grouping.relation(), having))
+
+    def _projected(
+        self,
+        binder: ExpressionBinder,
+        select: Select,
+        items: list[SelectItem],
+        relation: Callable[[], Relation],
+    ) -> Relation:
+        """The columns of a SELECT; the relation is asked for when all that it needs is known."""
+        binder.over = OverCalls(select.windows)
+        names = names_of(items)
+        columns = [
+            (name, binder.bind(item.expression)) for name, item in zip(names, items, strict=True)
+        ]
+        return project(*binder.over.complete(relation(), columns))
+
+
+def _order(item: SortItem, column: int) -> Order:
+    # As in Flink, NULL is less than all values if the query does not say otherwise.
+    nulls_first = not item.descending if item.nulls_first is None else item.nulls_first
+    return Order(column, item.descending, nulls_first)
+
+
+def _limited(relation: Relation, order: tuple[Order, ...], query: Query) -> Relation:
+    if isinstance(relation, Sort) and not order:
+        order = relation.order
+        relation = relation.input
+    last = None if query.limit is None else query.offset + query.limit
+    return Rank(relation, (), order, query.offset + 1, last)

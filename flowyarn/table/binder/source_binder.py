@@ -1,0 +1,434 @@
+"""The relations of FROM: tables, queries, functions that give rows, and joins of all these."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from functools import singledispatchmethod
+from typing import Any, Final, Protocol
+
+from flowyarn.common.units import parse_duration
+from flowyarn.records.data_types import RowField
+from flowyarn.table.binder.builder import (
+    beside,
+    filtered,
+    identity,
+    join,
+    project,
+    split_keys,
+    unsorted,
+)
+from flowyarn.table.binder.expression_binder import ExpressionBinder, Functions
+from flowyarn.table.binder.match_recognize import matched
+from flowyarn.table.binder.scope import Scope, renamed
+from flowyarn.table.binder.time_windows import checked, interval_ms, time_column
+from flowyarn.table.functions.registry import BuiltIn, built_ins
+from flowyarn.table.functions.type_rules import TIMESTAMPS, with_nullability
+from flowyarn.table.plan.expressions import (
+    Expression,
+    Reference,
+    conjunction,
+    conjuncts,
+    shifted,
+    substitute,
+)
+from flowyarn.table.plan.joins import LookupJoin, TemporalJoin
+from flowyarn.table.plan.ordering import Rank
+from flowyarn.table.plan.relations import (
+    PROCTIME,
+    ROWTIME,
+    AssignTime,
+    Calc,
+    Correlate,
+    Literals,
+    Relation,
+    StateTtl,
+    TableScan,
+)
+from flowyarn.table.plan.windows import AssignWindows, Windows
+from flowyarn.table.sql.nodes import (
+    BoundTable,
+    Call,
+    Join,
+    KeptTable,
+    Literal,
+    MatchRecognize,
+    Name,
+    NamedArgument,
+    Node,
+    Query,
+    ScalarQuery,
+    Subquery,
+    TableArgument,
+    TableFunction,
+    TableName,
+)
+from flowyarn.table.sql.tokens import SqlText
+from flowyarn.table.udf import TableFunctionWrapper, unnest
+
+#: A relation with one row and no columns, for queries without FROM.
+NOTHING: Final = Literals((), ((),))
+#: Window table function -> the names of its arguments, in order.
+_WINDOW_ARGUMENTS: Final = {
+    "TUMBLE": ("DATA", "TIMECOL", "SIZE", "OFFSET"),
+    "HOP": ("DATA", "TIMECOL", "SLIDE", "SIZE", "OFFSET"),
+    "CUMULATE": ("DATA", "TIMECOL", "STEP", "SIZE", "OFFSET"),
+    "SESSION": ("DATA", "TIMECOL", "GAP"),
+}
+
+
+class Tables(Functions, Protocol):
+    """Where tables, views and the user's functions are found."""
+
+    def relation(self, node: TableName, text: SqlText) -> Relation:
+        """The table or view of that name."""
+
+
+def equals() -> BuiltIn:
+    """The operator of equality."""
+    return built_ins()["="]
+
+
+def is_true(condition: Node | None) -> bool:
+    """Whether a join has no condition: there is none, or it is ON TRUE."""
+    return condition is None or (isinstance(condition, Literal) and condition.value is True)
+
+
+def _latest(relation: Relation) -> tuple[Rank, list[tuple[str, Expression]]] | None:
+    """The latest rows that a view consists of, and its columns over them; None if it is none."""
+    columns = identity(relation)
+    if isinstance(relation, Calc) and relation.condition is None:
+        columns = list(relation.columns)
+        relation = relation.input
+    if not isinstance(relation, Rank) or (relation.first, relation.last) != (1, 1):
+        return None
+    time = relation.order[0]
+    by_time = relation.input.times.get(time.column) == ROWTIME
+    if not by_time or not time.descending or relation.numbered:
+        return None
+    return relation, columns
+
+
+def _is_of(expression: Expression, columns: Collection[int]) -> bool:
+    return isinstance(expression, Reference) and expression.index in columns
+
+
+class SourceBinder:
+    """Binds what stands in FROM.
+
+    Args:
+        text: what the query stands in, for errors.
+        tables: what names stand for.
+        zone: the session's time zone.
+        common: the queries of WITH.
+        batch: whether all rows are there before the first result.
+    """
+
+    def __init__(
+        self,
+        text: SqlText,
+        tables: Tables,
+        zone: datetime.tzinfo,
+        common: Mapping[str, Relation] | None = None,
+        batch: bool = False,
+    ) -> None:
+        self._text = text
+        self._tables = tables
+        self._zone = zone
+        self._common = dict(common or {})
+        self._batch = batch
+
+    def query(self, query: Query) -> Relation:
+        """The relation that a query means; see `QueryBinder`."""
+        raise NotImplementedError
+
+    def is_aggregate(self, name: str) -> bool:
+        """Whether a function is an aggregate; see `QueryBinder`."""
+        raise NotImplementedError
+
+    def lateral(self, node: Join, right: Subquery) -> tuple[Relation, Scope]:
+        """Each row with those of a query that depends on it; see `LateralBinder`."""
+        raise NotImplementedError
+
+    def _binder(self, relation: Relation, scope: Scope) -> ExpressionBinder:
+        return ExpressionBinder(self._text, relation, scope, self._tables)
+
+    def with_time(self, relation: Relation, scope: Scope, column: Node) -> Relation:
+        """A relation whose windows go by a column: of a batch any column of times will do."""
+        if not self._batch:
+            return relation
+        bound = self._binder(relation, scope).bind(column)
+        is_plain = isinstance(bound, Reference) and bound.index not in relation.times
+        if not is_plain or bound.data_type.name not in TIMESTAMPS:
+            return relation
+        assert isinstance(bound, Reference), "a column"
+        return AssignTime(relation, bound.index, delay_ms=0)
+
+    @singledispatchmethod
+    def source(self, node: Node) -> tuple[Relation, Scope]:
+        """A relation in FROM, and the names of its columns."""
+        raise self._text.error("this cannot stand in FROM", node.position)
+
+    @source.register
+    def _(self, node: TableName) -> tuple[Relation, Scope]:
+        if node.as_of is not None:
+            raise self._text.error(
+                "FOR SYSTEM_TIME AS OF is for the right side of a join", node.position
+            )
+        name = node.path[-1]
+        if len(node.path) == 1 and name in self._common:
+            found = self._common[name]
+        else:
+            found = self._tables.relation(node, self._text)
+        found = unsorted(found)
+        return found, renamed(found, node.alias, name, self._text)
+
+    @source.register
+    def _(self, node: Subquery) -> tuple[Relation, Scope]:
+        found = unsorted(self.query(node.query))
+        return found, renamed(found, node.alias, "", self._text)
+
+    @source.register
+    def _(self, node: MatchRecognize) -> tuple[Relation, Scope]:
+        relation, scope = self.source(node.table)
+        found = project(*matched(node, self._binder(relation, scope), self.is_aggregate))
+        return found, renamed(found, node.alias, "", self._text)
+
+    @source.register
+    def _(self, node: KeptTable) -> tuple[Relation, Scope]:
+        relation, scope = self.source(node.table)
+        return StateTtl(relation, parse_duration(node.ttl).to_millis()), scope
+
+    @source.register
+    def _(self, node: BoundTable) -> tuple[Relation, Scope]:
+        found: Relation = node.table
+        return found, renamed(found, node.alias, "", self._text)
+
+    @source.register
+    def _(self, node: TableFunction) -> tuple[Relation, Scope]:
+        if node.call.name in _WINDOW_ARGUMENTS:
+            found = self._window_function(node.call)
+            return found, renamed(found, node.alias, "", self._text)
+        return self._correlated(NOTHING, Scope.of(NOTHING), node, outer=False)
+
+    @source.register
+    def _(self, node: Join) -> tuple[Relation, Scope]:
+        if isinstance(node.right, Subquery) and node.right.lateral:
+            return self.lateral(node, node.right)
+        left, left_scope = self.source(node.left)
+        if isinstance(node.right, TableFunction) and node.right.call.name not in _WINDOW_ARGUMENTS:
+            return self._lateral(node, left, left_scope, node.right)
+        table, as_of = node.right, None
+        if isinstance(table, TableName) and table.as_of is not None:
+            table, as_of = replace(table, as_of=None), table.as_of
+        right, right_scope = self.source(table)
+        width = len(left.fields)
+        scope = left_scope.beside(right_scope, width)
+        shared = node.using
+        if node.natural:
+            shared = tuple([one for one in left_scope.names if one in right_scope.names])
+        both = beside(left, right)
+        condition = None
+        if node.condition is not None:
+            condition = self._binder(both, scope).condition(node.condition, "ON")
+        for name in shared:
+            pair = [one.find(Name((name,), position=node.position), self._text)[0]
+                    for one in (left_scope, right_scope)]  # fmt: skip
+            columns = [both.reference(pair[0]), both.reference(width + pair[1])]
+            equal = self._binder(both, scope).built_in(equals(), list(columns), node)
+            condition = equal if condition is None else conjunction([condition, equal])
+            scope = scope.without([width + pair[1]])
+        kind = "INNER" if node.kind == "CROSS" else node.kind
+        if as_of is not None:
+            time = self._binder(left, left_scope).bind(as_of)
+            return self._versions(node, time, left, right, condition), scope
+        return join(kind, left, right, condition), left_scope if kind in ("SEMI", "ANTI") else scope
+
+    def _versions(
+        self,
+        node: Join,
+        time: Expression,
+        left: Relation,
+        right: Relation,
+        condition: Expression | None,
+    ) -> Relation:
+        """Each row with what a table's row was at its time."""
+        if isinstance(time, Reference) and left.times.get(time.index) == PROCTIME:
+            return self._looked_up(node, left, right, condition)
+        versions_of: Collection[int] = min(filter(None, right.traits.keys), key=len, default=())
+        if (latest := _latest(right)) is not None:
+            # If the query keeps the latest row of each key, every row that ever was the latest is a
+            # version.
+            rows, columns = latest
+            right = project(rows.input, columns)
+            versions_of = {n for n, (_, one) in enumerate(columns) if _is_of(one, rows.keys)}
+        from_when = [index for index, time_kind in right.times.items() if time_kind == ROWTIME]
+        is_column = isinstance(time, Reference) and left.times.get(time.index) == ROWTIME
+        if not isinstance(time, Reference) or not is_column or not from_when:
+            raise self._text.error(
+                "FOR SYSTEM_TIME AS OF needs event times: of the rows, and of the table's versions",
+                node.right.position,
+                "both tables have a WATERMARK; or the time is PROCTIME()",
+            )
+        keys, rest = [], []
+        for part in conjuncts(condition):
+            pairs, _ = split_keys(part, len(left.fields))
+            if pairs and (not versions_of or _is_of(pairs[0][1], versions_of)):
+                keys += pairs
+            else:
+                rest.append(part)
+        if node.kind not in ("INNER", "LEFT") or not (keys or versions_of):
+            raise self._text.error(
+                "a join with versions is INNER or LEFT, ON equal keys", node.position
+            )
+        joined = {one.index for _, one in keys if isinstance(one, Reference)}
+        if not joined.issuperset(versions_of):
+            names = ", ".join([right.names[one] for one in sorted(versions_of)])
+            raise self._text.error(
+                f"there are versions for each {names}: that is what to join ON", node.position
+            )
+        return TemporalJoin(
+            node.kind, left, right, tuple(keys), conjunction(rest), time.index, from_when[0]
+        )
+
+    def _looked_up(
+        self, node: Join, left: Relation, right: Relation, condition: Expression | None
+    ) -> Relation:
+        """Each row with what a table outside has for it when it comes."""
+        width, columns = len(left.fields), identity(right)
+        table = right
+        if isinstance(right, Calc) and right.condition is None:
+            table, columns = right.input, list(right.columns)
+        if not isinstance(table, TableScan):
+            raise self._text.error(
+                "FOR SYSTEM_TIME AS OF a processing time is for tables, not for queries",
+                node.right.position,
+            )
+        values = [shifted(one, width) for _, one in columns]
+        both = (*left.references(), *values)
+        pairs, rest = split_keys(None if condition is None else substitute(condition, both), width)
+        keys = [
+            (value, table.names[column.index])
+            for value, column in pairs
+            if isinstance(column, Reference)
+        ]
+        if node.kind not in ("INNER", "LEFT") or not keys or len(keys) < len(pairs):
+            raise self._text.error(
+                "a lookup join is INNER or LEFT, ON columns of the table that equal something",
+                node.position,
+            )
+        if left.is_updating:
+            raise self._text.error(
+                "lookup joins of rows that change are not supported", node.position
+            )
+        retry = node.right.retry if isinstance(node.right, TableName) else None
+        joined = LookupJoin(left, node.kind, table, tuple(keys), conjunction(rest), retry)
+        names = [*left.names, *[name for name, _ in columns]]
+        if node.kind == "LEFT":
+            values = [
+                replace(value, data_type=with_nullability(value.data_type, True))
+                for value in values
+            ]
+        return project(
+            joined, list(zip(names, (*joined.references()[:width], *values), strict=True))
+        )
+
+    def _lateral(
+        self, node: Join, left: Relation, scope: Scope, function: TableFunction
+    ) -> tuple[Relation, Scope]:
+        """Each row with those that a function makes of it."""
+        outer = node.kind == "LEFT" and is_true(node.condition)
+        if not outer and node.kind not in ("INNER", "CROSS"):
+            raise self._text.error(
+                "a table function is joined by JOIN, CROSS JOIN, or by LEFT JOIN ... ON TRUE",
+                node.position,
+            )
+        rows, scope = self._correlated(left, scope, function, outer)
+        if node.condition is None or is_true(node.condition):
+            return rows, scope
+        return filtered(rows, self._binder(rows, scope).condition(node.condition, "ON")), scope
+
+    def _correlated(
+        self, left: Relation, scope: Scope, node: TableFunction, outer: bool
+    ) -> tuple[Relation, Scope]:
+        call = node.call
+        arguments = [self._binder(left, scope).bind(argument) for argument in call.arguments]
+        user = self._tables.function(call.name)
+        function: Any = None
+        if isinstance(user, TableFunctionWrapper):
+            function = user.taking(
+                [argument.data_type for argument in arguments], self._tables.zone
+            )
+        if call.name.startswith("UNNEST"):
+            function = unnest(arguments[0].data_type, call.name.endswith("ORDINALITY"))
+            if function is None:
+                raise self._text.error(
+                    f"UNNEST takes an ARRAY or MAP, not {arguments[0].data_type}", call.position
+                )
+        if function is None:
+            raise self._text.error(f"there is no table function {call.name}", call.position)
+        types = function.result_types
+        names = node.alias.columns if node.alias else ()
+        names = names or tuple(function.names or [f"f{n}" for n in range(len(types))])
+        if len(names) != len(types):
+            raise self._text.error(
+                f"{call.name} gives {len(types)} columns, not {len(names)}", call.position
+            )
+        fields = [
+            RowField(name, with_nullability(data_type, data_type.nullable or outer))
+            for name, data_type in zip(names, types, strict=True)
+        ]
+        correlated = Correlate(left, function, tuple(arguments), tuple(fields), outer)
+        table = "" if node.alias is None else node.alias.name
+        added = Literals(tuple(fields), ())
+        return correlated, scope.beside(Scope.of(added, table), len(left.fields))
+
+    def _window_function(self, call: Call) -> Relation:
+        """`TUMBLE(TABLE t, DESCRIPTOR(time), INTERVAL ...)` and its like."""
+        names = _WINDOW_ARGUMENTS[call.name]
+        given: dict[str, Node] = {}
+        for name, node in zip(names, call.arguments, strict=False):
+            named = isinstance(node, NamedArgument)
+            given[node.name if named else name] = node.value if named else node  # type: ignore[attr-defined]
+        required = names[: len(names) - (names[-1] == "OFFSET")]
+        if not set(required) <= given.keys() <= set(names) or len(call.arguments) > len(names):
+            form = f"{call.name}(TABLE t, DESCRIPTOR(time), {', '.join(required[2:])})"
+            raise self._text.error(
+                f"{call.name} has other arguments", call.position, f"it is {form}"
+            )
+        relation, scope, time = self._timed(call, given["DATA"], given["TIMECOL"])
+        lengths = {
+            name: interval_ms(node, self._text) for name, node in given.items() if name in names[2:]
+        }
+        size = lengths.get("SIZE", lengths.get("GAP", 0))
+        step = lengths.get("SLIDE", lengths.get("STEP", size))
+        windows = checked(
+            Windows(call.name, size, step, lengths.get("OFFSET", 0)), call, self._text
+        )
+        keys = given["DATA"].partition_by if isinstance(given["DATA"], TableArgument) else ()
+        if keys and call.name != "SESSION":
+            raise self._text.error("only sessions have PARTITION BY", keys[0].position)
+        bound = [self._binder(relation, scope).bind(key) for key in keys]
+        columns = [one.index for one in bound if isinstance(one, Reference)]
+        if len(columns) != len(bound):
+            raise self._text.error("sessions are partitioned by columns", keys[0].position)
+        return AssignWindows(relation, windows, time, tuple(columns))
+
+    def _timed(self, call: Call, data: Node, column: Node) -> tuple[Relation, Scope, int]:
+        """The relation of a window function, and its column of time."""
+        table = data.table if isinstance(data, TableArgument) else data
+        if isinstance(table, ScalarQuery):
+            table = Subquery(table.query, position=table.position)
+        if isinstance(table, Name):
+            table = TableName(table.parts, position=table.position)
+        relation, scope = self.source(table)
+        is_column = (
+            isinstance(column, Call) and column.name == "DESCRIPTOR" and len(column.arguments) == 1
+        )
+        if not is_column:
+            raise self._text.error(f"{call.name} needs DESCRIPTOR(column)", column.position)
+        name = column.arguments[0]  # type: ignore[attr-defined]
+        relation = self.with_time(relation, scope, name)
+        bound = self._binder(relation, scope).bind(name)
+        return relation, scope, time_column(relation, bound, column, self._text)

@@ -1,0 +1,148 @@
+"""A table's definition becomes a relation: computed columns, event time, processing time."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+
+from flowyarn.common.units import parse_duration
+from flowyarn.system.text import nearest
+from flowyarn.table import connectors
+from flowyarn.table.binder.builder import project
+from flowyarn.table.binder.expression_binder import ExpressionBinder, Functions
+from flowyarn.table.binder.scope import Scope
+from flowyarn.table.binder.source_watermarks import Watermarks, at_source
+from flowyarn.table.binder.time_windows import interval_ms
+from flowyarn.table.connectors.base import EMIT_STRATEGY, IDLE_TIMEOUT
+from flowyarn.table.functions.type_rules import TIMESTAMPS
+from flowyarn.table.plan.expressions import Expression
+from flowyarn.table.plan.ordering import Latest
+from flowyarn.table.plan.relations import AssignTime, Relation, TableScan
+from flowyarn.table.sql.nodes import Call, Cast, Column, Literal, Name, Watermark
+from flowyarn.table.sql.tokens import SqlText
+from flowyarn.table.table_descriptor import TableDescriptor
+
+
+def table_relation(
+    name: str, table: TableDescriptor, functions: Functions, text: SqlText
+) -> Relation:
+    """All columns of a table, in the order in which they were declared.
+
+    Raises:
+        SqlError: a computed column or the watermark is not right.
+    """
+    table, columns = _as_read(table)
+    scan: Relation = TableScan(name, table, connectors.gives_changes(table))
+    if connectors.gives_latest_rows(table):
+        keys = tuple([scan.names.index(one) for one in table.schema.primary_key])
+        scan = Latest(scan, keys)
+    schema, idle_timeout = table.schema, table.options.get(IDLE_TIMEOUT)
+    watermark = schema.watermark
+    if watermark and _is_of_source(watermark) and not connectors.has_watermarks(table):
+        raise text.error(
+            f"the connector {table.connector} has no watermarks of its own",
+            watermark.position,
+            f"{watermark.column} - INTERVAL '5' SECOND",
+        )
+    return with_schema(
+        scan,
+        columns,
+        schema.watermark,
+        functions,
+        text,
+        each_row=table.options.get(EMIT_STRATEGY) == "on-event",
+        idle_ms=None if idle_timeout is None else parse_duration(idle_timeout).to_millis(),
+    )
+
+
+def _as_read(table: TableDescriptor) -> tuple[TableDescriptor, tuple[Column, ...]]:
+    """A table with metadata in its connector's types, and its declared columns over these."""
+    types, declared = connectors.metadata_types(table), list(table.schema.columns)
+    read = declared.copy()
+    for index, column in enumerate(table.schema.columns):
+        own = types.get(column.metadata or "")
+        if own is not None and column.data_type is not None and own.name != column.data_type.name:
+            read[index] = replace(column, data_type=own)
+            cast = Cast(Name((column.name,)), column.data_type, position=column.position)
+            declared[index] = replace(column, expression=cast)
+    return replace(table, schema=replace(table.schema, columns=tuple(read))), tuple(declared)
+
+
+def with_schema(
+    scan: Relation,
+    columns: tuple[Column, ...],
+    watermark: Watermark | None,
+    functions: Functions,
+    text: SqlText,
+    each_row: bool = False,
+    idle_ms: int | None = None,
+) -> Relation:
+    """The columns of a schema, over those that a source gives.
+
+    Args:
+        scan: the source.
+        columns: of the schema.
+        watermark: how event time goes.
+        functions: those that computed columns may call.
+        text: where the schema is written.
+        each_row: see `Watermarks`.
+        idle_ms: see `Watermarks`.
+
+    Raises:
+        SqlError: a computed column or the watermark is not right.
+    """
+    binder = ExpressionBinder(text, scan, Scope.of(scan), functions)
+    columns_made: list[tuple[str, Expression]] = []
+    for column in columns:
+        node = column.expression or Name((column.name,), position=column.position)
+        columns_made.append((column.name, binder.bind(node)))
+    relation = project(scan, columns_made)
+    if watermark is None:
+        return relation
+    names = relation.names
+    if watermark.column not in names:
+        raise text.error(
+            f"there is no column {watermark.column!r}",
+            watermark.position,
+            nearest(watermark.column, names),
+        )
+    index = names.index(watermark.column)
+    if relation.types[index].name not in TIMESTAMPS:
+        raise text.error(
+            f"the event time is a TIMESTAMP, not {relation.types[index]}",
+            watermark.position,
+            "compute one: ts AS TO_TIMESTAMP_LTZ(millis, 3)",
+        )
+    if _is_of_source(watermark):
+        return AssignTime(relation, index, None)
+    followed, delay_ms = _followed(relation, watermark, functions, text)
+    marks = Watermarks(followed or relation.reference(index), delay_ms, each_row, idle_ms)
+    return AssignTime(at_source(relation, marks), index, delay_ms, followed)
+
+
+def _is_of_source(watermark: Watermark) -> bool:
+    """Whether a stream's own watermarks go on: `SOURCE_WATERMARK()`."""
+    node = watermark.expression
+    return isinstance(node, Call) and node.name == "SOURCE_WATERMARK"
+
+
+def _followed(
+    relation: Relation, watermark: Watermark, functions: Functions, text: SqlText
+) -> tuple[Expression | None, int]:
+    """What watermarks follow (None: the column of event time), and how far behind it they are."""
+    node, column = watermark.expression, Name((watermark.column,))
+    if node == column:
+        return None, 0
+    if isinstance(node, Call) and node.name == "-" and node.arguments[0] == column:
+        delay = node.arguments[1]
+        if isinstance(delay, Literal) and isinstance(delay.value, timedelta):
+            return None, interval_ms(delay, text)
+    followed = ExpressionBinder(text, relation, Scope.of(relation), functions).bind(node)
+    column_type = relation.types[relation.names.index(watermark.column)]
+    if followed.data_type.name != column_type.name:
+        raise text.error(
+            f"the watermark of a {column_type} is one too, not {followed.data_type}",
+            watermark.position,
+            f"{watermark.column} - INTERVAL '5' SECOND",
+        )
+    return followed, 0

@@ -1,0 +1,1 @@
+"""Format factories for the `format` option of SQL tables."""

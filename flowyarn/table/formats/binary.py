@@ -1,0 +1,106 @@
+"""Formats of tables with types of their own: `avro`, `avro-confluent`, `orc` and `parquet`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from flowyarn.common.serialization import (
+    BulkWriterFactory,
+    DeserializationSchema,
+    SerializationSchema,
+)
+from flowyarn.common.typeinfo import RowTypeInfo
+from flowyarn.errors import SqlError
+from flowyarn.formats.avro.row_files import AvroRowFormat, AvroRowWriters
+from flowyarn.formats.avro.rows import AvroReading, AvroWriting
+from flowyarn.formats.orc import OrcBulkWriters, OrcColumnarRowInputFormat
+from flowyarn.formats.parquet import ParquetBulkWriters, ParquetColumnarRowInputFormat
+from flowyarn.formats.schema_registry import SchemaRegistry
+from flowyarn.io.file_source import BulkFormat, StreamFormat
+from flowyarn.records.data_types import DataTypes, RowField
+from flowyarn.table.formats.base import FileFormat, MessageFormat
+
+
+class Avro(MessageFormat, FileFormat):
+    """Avro; the schema is made of the columns."""
+
+    def reading(
+        self, options: Mapping[str, str], fields: Sequence[RowField]
+    ) -> DeserializationSchema:
+        return AvroReading(fields, None)
+
+    def writing(
+        self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
+    ) -> SerializationSchema:
+        return AvroWriting(fields, None, subject)
+
+    def reader(
+        self, options: Mapping[str, str], fields: Sequence[RowField]
+    ) -> StreamFormat | BulkFormat:
+        return AvroRowFormat(fields)
+
+    def writers(
+        self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
+    ) -> BulkWriterFactory:
+        return AvroRowWriters(fields)
+
+
+class AvroOfRegistry(MessageFormat):
+    """Avro whose schemas are in a registry."""
+
+    options = ("url", "subject", "basic-auth.credentials-source", "basic-auth.user-info")
+
+    def reading(
+        self, options: Mapping[str, str], fields: Sequence[RowField]
+    ) -> DeserializationSchema:
+        return AvroReading(fields, _registry(options))
+
+    def writing(
+        self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
+    ) -> SerializationSchema:
+        return AvroWriting(fields, _registry(options), options.get("subject", subject))
+
+
+def _registry(options: Mapping[str, str]) -> SchemaRegistry:
+    url = options.get("url")
+    if url is None:
+        raise SqlError("the format avro-confluent needs the option 'avro-confluent.url'")
+    given = {
+        "basic.auth.credentials.source": options.get("basic-auth.credentials-source"),
+        "basic.auth.user.info": options.get("basic-auth.user-info"),
+    }
+    return SchemaRegistry(url, {key: value for key, value in given.items() if value is not None})
+
+
+class Orc(FileFormat):
+    """Apache ORC."""
+
+    options = ("compress", "stripe.size")
+
+    def reader(self, options: Mapping[str, str], fields: Sequence[RowField]) -> BulkFormat:
+        return OrcColumnarRowInputFormat(DataTypes.ROW(list(fields)))
+
+    def writers(
+        self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
+    ) -> BulkWriterFactory:
+        return OrcBulkWriters.for_row_type(DataTypes.ROW(list(fields)), _named("orc", options))
+
+
+class Parquet(FileFormat):
+    """Apache Parquet."""
+
+    options = ("compression",)
+
+    def reader(self, options: Mapping[str, str], fields: Sequence[RowField]) -> BulkFormat:
+        return ParquetColumnarRowInputFormat(DataTypes.ROW(list(fields)))
+
+    def writers(
+        self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo
+    ) -> BulkWriterFactory:
+        properties = _named("parquet", options)
+        return ParquetBulkWriters.for_row_type(DataTypes.ROW(list(fields)), properties)
+
+
+def _named(name: str, options: Mapping[str, str]) -> dict[str, str]:
+    """The options with the format's name before them, as its own writer has them."""
+    return {f"{name}.{key}": value for key, value in options.items()}

@@ -1,0 +1,94 @@
+"""Rows that a program has itself, as tables: `from_elements`."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from typing import Any
+
+from flowyarn.common.types import Row
+from flowyarn.errors import ProgramError
+from flowyarn.records.conversion import converter
+from flowyarn.records.data_types import DataType, DataTypes, RowField, RowType
+from flowyarn.table.binder.builder import project
+from flowyarn.table.binder.expression_binder import adapted
+from flowyarn.table.expression import Expression
+from flowyarn.table.expressions import col
+from flowyarn.table.functions.type_inference import type_of_values
+from flowyarn.table.plan.relations import StreamScan
+from flowyarn.table.runtime.evaluation.calculation import time_zone
+from flowyarn.table.session.session import Session
+from flowyarn.table.sql.nodes import Call, Query, Values
+from flowyarn.table.table import Table
+
+
+def table_of(
+    session: Session, elements: Iterable[Any], schema: DataType | Sequence[str] | None
+) -> Table:
+    """Rows as a table; see `TableEnvironment.from_elements`."""
+    given = list(elements)
+    if given and all(isinstance(element, Expression) for element in given):
+        return _computed(session, given, schema)
+    rows = [
+        tuple(element) if isinstance(element, tuple | list | Row) else (element,)
+        for element in given
+    ]
+    fields = schema.fields if isinstance(schema, RowType) else _fields_of(rows, schema)
+    columns_type = DataTypes.ROW(
+        _with_local_times(rows, fields, session.config.get_local_timezone())
+    )
+    type_info = columns_type.to_type_info()
+    convert = converter(type_info)
+    records: list[Any] = rows if convert is None else convert(rows)
+    scan = StreamScan(session.env.from_collection(records, type_info), columns_type.fields)
+    columns = zip(scan.references(), fields, strict=True)
+    items = [(field.name, adapted(column, field.data_type)) for column, field in columns]
+    return Table(session, project(scan, items))
+
+
+def _fields_of(rows: Sequence[tuple[Any, ...]], names: Any) -> tuple[RowField, ...]:
+    """Columns by the values that they have."""
+    if not rows:
+        raise ProgramError("from_elements needs at least one element, or a DataTypes.ROW")
+    names = list(names or [f"_{number + 1}" for number in range(len(rows[0]))])
+    columns = zip(names, zip(*rows, strict=True), strict=True)
+    return tuple([RowField(name, type_of_values(values)) for name, values in columns])
+
+
+def _with_local_times(
+    rows: list[tuple[Any, ...]], fields: Sequence[RowField], zone_name: str
+) -> list[RowField]:
+    """Columns as rows have them: datetimes for points in time are of the session's clocks."""
+    zone, given = time_zone(zone_name), list(fields)
+    for index, field in enumerate(fields):
+        if field.data_type.name != "TIMESTAMP_LTZ":
+            continue
+        if any(isinstance(row[index], datetime.datetime) for row in rows):
+            given[index] = replace(field, data_type=DataTypes.TIMESTAMP(6))
+            for number, row in enumerate(rows):
+                time = row[index]
+                if time is not None and time.tzinfo is not None:
+                    time = time.astimezone(zone).replace(tzinfo=None)
+                    rows[number] = (*row[:index], time, *row[index + 1 :])
+    return given
+
+
+def _computed(session: Session, rows: Sequence[Expression], schema: Any) -> Table:
+    """Rows that are computed: `row(1, col(...))`."""
+    nodes = [row.node for row in rows]
+    values = Values(
+        tuple(
+            [
+                node.arguments if isinstance(node, Call) and node.name == "ROW" else (node,)
+                for node in nodes
+            ]
+        )
+    )
+    table = Table(session, session.bound_expressions(Query(values), rows))
+    if isinstance(schema, RowType):
+        pairs = zip(table._relation.names, schema.fields, strict=True)
+        return table.select(
+            *[col(name).cast(field.data_type).alias(field.name) for name, field in pairs]
+        )
+    return table if schema is None else table.alias(*schema)

@@ -1,0 +1,75 @@
+"""Functions of a row's place among the rows of its window: RANK, NTILE, LEAD and their like."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import accumulate
+from typing import Any, Final
+
+from flowyarn.records.data_types import DataType, DataTypes
+from flowyarn.table.functions.aggregates import AGGREGATES
+from flowyarn.table.functions.registry import built_ins
+from flowyarn.table.functions.type_rules import with_nullability
+
+_BIGINT: Final = DataTypes.BIGINT(False)
+_DOUBLE: Final = DataTypes.DOUBLE(False)
+
+#: Name of a function -> the least and the largest number of its arguments, and the function that
+#: gives the type of its result.
+PLACES: Final[dict[str, tuple[int, int, Callable[[Sequence[DataType]], DataType]]]] = {
+    "ROW_NUMBER": (0, 0, lambda _: _BIGINT),
+    "RANK": (0, 0, lambda _: _BIGINT),
+    "DENSE_RANK": (0, 0, lambda _: _BIGINT),
+    "PERCENT_RANK": (0, 0, lambda _: _DOUBLE),
+    "CUME_DIST": (0, 0, lambda _: _DOUBLE),
+    "NTILE": (1, 1, lambda _: DataTypes.INT(False)),
+    "LAG": (1, 3, lambda types: with_nullability(types[0], True)),
+    "LEAD": (1, 3, lambda types: with_nullability(types[0], True)),
+}
+
+
+def function_names() -> list[str]:
+    """The names of all functions that are built in."""
+    return sorted([one for one in (*built_ins(), *AGGREGATES, *PLACES) if one[0].isalpha()])
+
+
+def values_by_place(
+    name: str,
+    arguments: Sequence[int],
+    rows: Sequence[tuple[Any, ...]],
+    peers: Sequence[tuple[int, int]],
+) -> list[Any]:
+    """What a function of `PLACES` says of each row.
+
+    Args:
+        name: of the function.
+        arguments: fields of the rows.
+        rows: of a key, in order.
+        peers: of each row: where those begin and end that are equal to it in the order.
+    """
+    count = len(rows)
+    match name:
+        case "ROW_NUMBER":
+            return list(range(1, count + 1))
+        case "RANK":
+            return [first + 1 for first, _ in peers]
+        case "DENSE_RANK":
+            return list(accumulate([first == n for n, (first, _) in enumerate(peers)]))
+        case "PERCENT_RANK":
+            return [first / max(count - 1, 1) for first, _ in peers]
+        case "CUME_DIST":
+            return [last / count for _, last in peers]
+        case "NTILE":
+            buckets = rows[0][arguments[0]]
+            size, larger = divmod(count, buckets)
+            sizes = [size + (n < larger) for n in range(buckets)]
+            return [n for n, size in enumerate(sizes, start=1) for _ in range(size)]
+    values = []
+    for number, row in enumerate(rows):
+        distance = row[arguments[1]] if len(arguments) > 1 else 1
+        place = number + distance if name == "LEAD" else number - distance
+        if 0 <= place < count:
+            values.append(rows[place][arguments[0]])
+        else:
+            values.append(row[arguments[2]] if len(arguments) > 2 else None)
+    return values

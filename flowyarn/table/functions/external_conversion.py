@@ -1,0 +1,137 @@
+"""Values as queries have them, and as records outside of queries do.
+
+A point in time is an `Instant` outside, a number read from a text has any number of digits, and
+some formats have no type for times: they get texts. All this also within rows, arrays and maps.
+"""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final
+
+from flowyarn.common.time import Instant
+from flowyarn.records.data_types import DataType, DataTypes, RowField, RowType
+from flowyarn.table.functions.operators import fitting
+from flowyarn.table.functions.registry import builtin, first
+from flowyarn.table.functions.temporal import EPOCH
+from flowyarn.table.functions.type_rules import TIMESTAMPS, with_nullability
+
+#: Converts a value that is not None.
+Convert = Callable[[Any], Any]
+
+_TEXT: Final = DataTypes.STRING()
+
+
+def _to_instant(moment: datetime.datetime) -> Instant:
+    since = moment - EPOCH
+    return Instant(since.days * 86400 + since.seconds, since.microseconds * 1000)
+
+
+def _from_instant(instant: Instant) -> datetime.datetime:
+    return EPOCH + datetime.timedelta(seconds=instant.seconds, microseconds=instant.nanos // 1000)
+
+
+def _text_of(time: datetime.datetime, between: str, behind: str) -> str:
+    """A time as formats write it: its fraction has as many digits as it needs."""
+    fraction = f".{time.microsecond:06d}".rstrip("0") if time.microsecond else ""
+    return f"{time:%Y-%m-%d}{between}{time:%H:%M:%S}{fraction}{behind}"
+
+
+def _within(
+    convert_of: Callable[[DataType], Convert | None], data_type: DataType
+) -> Convert | None:
+    """What converts a value, or the values in it; None: nothing has to be."""
+    convert = convert_of(data_type)
+    if convert is not None:
+        return convert
+    row = isinstance(data_type, RowType)
+    types = data_type.field_types() if row else data_type.parameters  # type: ignore[attr-defined]
+    if not row and data_type.name not in ("ARRAY", "MAP"):
+        return None
+    parts = [_within(convert_of, one) for one in types]
+    if not any(parts):
+        return None
+    converters = [_unless_null(part) for part in parts]
+    if row:
+        return lambda values: tuple([c(v) for c, v in zip(converters, values, strict=True)])
+    if data_type.name == "ARRAY":
+        return lambda values: list(map(converters[0], values))
+    key_of, value_of = converters
+    return lambda pairs: {key_of(key): value_of(value) for key, value in pairs.items()}
+
+
+def _unless_null(convert: Convert | None) -> Convert:
+    if convert is None:
+        return lambda value: value
+    return lambda value: None if value is None else convert(value)
+
+
+def _from_typed(data_type: DataType) -> Convert | None:
+    return _from_instant if data_type.name == "TIMESTAMP_LTZ" else None
+
+
+def _from_record(data_type: DataType) -> Convert | None:
+    return fitting(data_type) if data_type.name == "DECIMAL" else _from_typed(data_type)
+
+
+def _to_record(data_type: DataType) -> Convert | None:
+    return _to_instant if data_type.name == "TIMESTAMP_LTZ" else None
+
+
+def _to_text(between: str, data_type: DataType) -> Convert | None:
+    if data_type.name not in TIMESTAMPS:
+        return None
+    behind = "Z" if data_type.name == "TIMESTAMP_LTZ" else ""
+    return partial(_text_of, between=between, behind=behind)
+
+
+def replaced(data_type: DataType, change: Callable[[DataType], DataType]) -> DataType:
+    """A type with others in place of some; a function tells which, also of those inside of it."""
+    if isinstance(data_type, RowType):
+        fields = [
+            RowField(field.name, replaced(field.data_type, change)) for field in data_type.fields
+        ]
+        return RowType(fields, data_type.nullable)
+    if data_type.name in ("ARRAY", "MAP"):
+        inner = tuple([replaced(parameter, change) for parameter in data_type.parameters])
+        return DataType(data_type.name, inner, data_type.nullable)
+    return with_nullability(change(data_type), data_type.nullable)
+
+
+def as_text(data_type: DataType) -> DataType:
+    """A text in place of a time with a date."""
+    return _TEXT if data_type.name in TIMESTAMPS else data_type
+
+
+def as_local(data_type: DataType) -> DataType:
+    """What clocks show in place of a point in time."""
+    is_moment = data_type.name == "TIMESTAMP_LTZ"
+    return DataTypes.TIMESTAMP(data_type.parameters[0]) if is_moment else data_type
+
+
+#: Built-in function -> for a data type, the conversion of its values, or None if they need none.
+_FUNCTIONS: Final[dict[str, Callable[[DataType], Convert | None]]] = {
+    "$FROM_RECORD": _from_record,
+    # For formats whose decimals have the declared number of digits already.
+    "$FROM_TYPED_RECORD": _from_typed,
+    "$TO_RECORD": _to_record,
+    "$TO_TEXT ": partial(_to_text, " "),
+    "$TO_TEXTT": partial(_to_text, "T"),
+}
+
+
+def changes(function: str, data_type: DataType) -> bool:
+    """Whether a function of this module does anything to values of a type."""
+    return _within(_FUNCTIONS[function], data_type) is not None
+
+
+def _made(convert_of: Callable[[DataType], Convert | None], types: Sequence[DataType]) -> Convert:
+    convert = _within(convert_of, types[0])
+    assert convert is not None, "asked before, by `changes`"
+    return convert
+
+
+for _name, _convert_of in _FUNCTIONS.items():
+    builtin(_name, "any", first, typed=True)(partial(_made, _convert_of))

@@ -1,0 +1,175 @@
+"""Data types of what comes from outside: of streams' type information, and of Python's values."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Callable, Iterable
+from decimal import Decimal
+from typing import Any, Final
+
+from flowyarn.common.java_format import java_float
+from flowyarn.common.time import Instant
+from flowyarn.common.typeinfo import (
+    BasicType,
+    BasicTypeInfo,
+    DateTypeInfo,
+    ExternalTypeInfo,
+    ListTypeInfo,
+    LocalTimeTypeInfo,
+    MapTypeInfo,
+    RowTypeInfo,
+    TimeIntervalTypeInfo,
+    TimestampTypeInfo,
+    TimeTypeInfo,
+    TupleTypeInfo,
+    TypeInformation,
+    _ArrayTypeInfo,
+)
+from flowyarn.common.types import Row
+from flowyarn.errors import ProgramError
+from flowyarn.records import conversion
+from flowyarn.records.data_types import DataType, DataTypes, RowField, RowType
+from flowyarn.table.functions.type_rules import NULL, common_type
+
+_BASIC: Final[dict[BasicType, DataType]] = {
+    BasicType.STRING: DataTypes.STRING(),
+    BasicType.BYTE: DataTypes.TINYINT(),
+    BasicType.BOOLEAN: DataTypes.BOOLEAN(),
+    BasicType.SHORT: DataTypes.SMALLINT(),
+    BasicType.INT: DataTypes.INT(),
+    BasicType.LONG: DataTypes.BIGINT(),
+    BasicType.FLOAT: DataTypes.FLOAT(),
+    BasicType.DOUBLE: DataTypes.DOUBLE(),
+    BasicType.CHAR: DataTypes.CHAR(1),
+    BasicType.BIG_INT: DataTypes.DECIMAL(38, 0),
+    BasicType.BIG_DEC: DataTypes.DECIMAL(38, 18),
+    BasicType.INSTANT: DataTypes.TIMESTAMP_LTZ(6),
+}
+
+#: Python type -> the data type of a column with such values.
+_VALUES: Final[dict[type, DataType]] = {
+    bool: DataTypes.BOOLEAN(),
+    int: DataTypes.BIGINT(),
+    float: DataTypes.DOUBLE(),
+    str: DataTypes.STRING(),
+    bytes: DataTypes.BYTES(),
+    bytearray: DataTypes.BYTES(),
+    Decimal: DataTypes.DECIMAL(38, 18),
+    datetime.date: DataTypes.DATE(),
+    datetime.time: DataTypes.TIME(),
+    datetime.datetime: DataTypes.TIMESTAMP(6),
+    Instant: DataTypes.TIMESTAMP_LTZ(6),
+    type(None): NULL,
+}
+
+
+def data_type_of(kind: TypeInformation) -> DataType:
+    """The data type of a stream's field.
+
+    Raises:
+        ProgramError: nothing is known of the field.
+    """
+    if isinstance(kind, ExternalTypeInfo):
+        return data_type_of(kind._type_info)
+    if isinstance(kind, BasicTypeInfo):
+        return _BASIC[kind._basic_type]
+    if isinstance(kind, RowTypeInfo | TupleTypeInfo):
+        pairs = zip(kind.get_field_names(), kind.get_field_types(), strict=True)
+        return DataTypes.ROW([RowField(name, data_type_of(one)) for name, one in pairs])
+    if conversion.is_bytes(kind):
+        return DataTypes.BYTES()
+    if isinstance(kind, _ArrayTypeInfo):
+        return DataTypes.ARRAY(data_type_of(kind._element_type))
+    if isinstance(kind, ListTypeInfo):
+        return DataTypes.ARRAY(data_type_of(kind.elem_type))
+    if isinstance(kind, MapTypeInfo):
+        return DataTypes.MAP(data_type_of(kind._key_type_info), data_type_of(kind._value_type_info))
+    local = kind._time_type.name if isinstance(kind, LocalTimeTypeInfo) else ""
+    if isinstance(kind, DateTypeInfo) or local == "LOCAL_DATE":
+        return DataTypes.DATE()
+    if isinstance(kind, TimeTypeInfo) or local == "LOCAL_TIME":
+        return DataTypes.TIME()
+    if isinstance(kind, TimestampTypeInfo) or local == "LOCAL_DATE_TIME":
+        return DataTypes.TIMESTAMP(6)
+    if isinstance(kind, TimeIntervalTypeInfo):
+        return DataTypes.INTERVAL(DataTypes.DAY(), DataTypes.SECOND())
+    raise ProgramError(
+        f"a table has columns of known types, and the stream has {kind}",
+        hint="declare it where the stream is made: output_type=Types.ROW_NAMED([...], [...]); "
+        "with Types.INT(), say, the table has one column, f0",
+    )
+
+
+def type_of_values(column: Iterable[Any]) -> DataType:
+    """The data type that holds all values of a column.
+
+    Raises:
+        ProgramError: there is none.
+    """
+    values = list(column)
+    common = common_type([_type_of(one) for one in values])
+    if common is None:
+        kinds = ", ".join(sorted({type(one).__name__ for one in values}))
+        raise ProgramError(
+            f"a column has values of several types: {kinds}",
+            hint="declare the columns: DataTypes.ROW([DataTypes.FIELD('a', DataTypes.INT()), ...])",
+        )
+    return DataTypes.STRING() if common.name == "NULL" else common
+
+
+def _type_of(value: Any) -> DataType:
+    if type(value) in _VALUES:
+        return _VALUES[type(value)]
+    if isinstance(value, list):
+        return DataTypes.ARRAY(type_of_values(value) if value else NULL)
+    if isinstance(value, dict):
+        return DataTypes.MAP(type_of_values(value), type_of_values(value.values()))
+    if isinstance(value, Row | tuple):
+        names = getattr(value, "_fields", None) or [f"f{n}" for n in range(len(value))]
+        fields = [
+            RowField(name, type_of_values([one])) for name, one in zip(names, value, strict=True)
+        ]
+        return DataTypes.ROW(fields)
+    raise ProgramError(f"{value!r} is no value of a table")
+
+
+def inside(
+    data_type: DataType, convert_of: Callable[[DataType], Callable[[Any], Any] | None]
+) -> Callable[[Any], Any] | None:
+    """What converts the elements of an ARRAY or the values of a MAP; None: nothing has to be."""
+    inner = convert_of(data_type.parameters[-1]) if data_type.name in ("ARRAY", "MAP") else None
+    if inner is None:
+        return None
+    if data_type.name == "ARRAY":
+        return lambda values: [_converted(inner, one) for one in values]
+    return lambda values: {key: _converted(inner, one) for key, one in values.items()}
+
+
+def _converted(convert: Callable[[Any], Any] | None, value: Any) -> Any:
+    return value if convert is None or value is None else convert(value)
+
+
+def without_names(row_type: RowType) -> Callable[[Row], Row]:
+    """What gives a Row without the names of its fields, as PyFlink collects rows."""
+    inner = [_plain(field_type) for field_type in row_type.field_types()]
+    if not any(inner):
+        return lambda row: Row.of_kind(row.get_row_kind(), *row)
+    pairs = list(enumerate(inner))
+
+    def convert(row: Row) -> Row:
+        values = [_converted(make, row[index]) for index, make in pairs]
+        return Row.of_kind(row.get_row_kind(), *values)
+
+    return convert
+
+
+def _plain(data_type: DataType) -> Callable[[Any], Any] | None:
+    """The same for rows inside of a value; None where nothing has to be done.
+
+    A FLOAT has the digits that Java writes: 1.1, not 1.100000023841858.
+    """
+    if data_type.name == "FLOAT":
+        return lambda value: float(java_float(value, True))
+    if isinstance(data_type, RowType):
+        return without_names(data_type)
+    return inside(data_type, _plain)

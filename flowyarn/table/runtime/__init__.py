@@ -1,0 +1,1 @@
+"""The code that executes queries in tasks."""

@@ -1,0 +1,98 @@
+"""The event time of a table's rows, as its source computes it for watermarks."""
+
+from __future__ import annotations
+
+import dataclasses
+from array import array
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+from flowyarn.common.time import NO_TIMESTAMP
+from flowyarn.common.typeinfo import RowTypeInfo, TupleTypeInfo, Types
+from flowyarn.common.watermark_strategy import BatchTimes
+from flowyarn.records.batch import RecordBatch
+from flowyarn.table.functions.temporal import EPOCH, MILLISECOND
+from flowyarn.table.plan.expressions import Expression, Reference, rewrite
+from flowyarn.table.runtime.evaluation.calculation import Calculation
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+
+@dataclass(frozen=True)
+class RowTimes(BatchTimes):
+    """An expression of the type TIMESTAMP or TIMESTAMP_LTZ, over the records of a source.
+
+    Attributes:
+        time: the expression. Rows for which it is NULL have no time.
+        zone: the name of the session's time zone.
+    """
+
+    time: Expression
+    zone: str
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Without what is made for a task."""
+        return {field.name: getattr(self, field.name) for field in dataclasses.fields(self)}
+
+    @cached_property
+    def _calculation(self) -> Calculation:
+        return Calculation(None, (self.time,), self.zone)
+
+    @cached_property
+    def _places(self) -> list[int]:
+        """The columns that it reads, in order."""
+        return sorted(self._calculation.fields)
+
+    @cached_property
+    def _of_places(self) -> Calculation:
+        """The same for records that have only these columns."""
+
+        def change(part: Expression) -> Expression | None:
+            if not isinstance(part, Reference):
+                return None
+            return Reference(part.data_type, self._places.index(part.index))
+
+        return Calculation(None, (rewrite(self.time, change),), self.zone)
+
+    @property
+    def fields(self) -> frozenset[int]:  # type: ignore[override]
+        """The columns that it reads."""
+        return self._calculation.fields
+
+    @property
+    def functions(self) -> Sequence[Any]:  # type: ignore[override]
+        """Those of the user's that it calls."""
+        return self._calculation.functions
+
+    def of(self, batch: RecordBatch) -> array[int]:
+        """The rows' times; records that are columns stay so."""
+        if not batch.has_columns or batch.has_rows:
+            return _milliseconds(self._calculation.project(batch.rows()))
+        if self._calculation.knows_columns:
+            from flowyarn.records.arrow import milliseconds_of
+
+            computed = self._calculation.of_columns(batch.columns())
+            if computed is not None:
+                return milliseconds_of(computed[0].column(0))
+        return _milliseconds(self._of_places.project(self._chosen(batch)))
+
+    def _chosen(self, batch: RecordBatch) -> Sequence[Any]:
+        """The columns that it reads, as tuples."""
+        from flowyarn.records.arrow import rows_from_columns
+
+        if not self._places:
+            return [()] * len(batch)
+        type_info = batch.type_info
+        assert isinstance(type_info, RowTypeInfo | TupleTypeInfo), "a source of a table has fields"
+        types = type_info.get_field_types()
+        columns: pa.RecordBatch = batch.columns().select(self._places)
+        return rows_from_columns(columns, Types.TUPLE([types[place] for place in self._places]))
+
+
+def _milliseconds(rows: Sequence[Any]) -> array[int]:
+    return array(
+        "q", [NO_TIMESTAMP if time is None else (time - EPOCH) // MILLISECOND for (time,) in rows]
+    )

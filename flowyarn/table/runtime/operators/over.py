@@ -1,0 +1,223 @@
+"""Functions over the rows around each row."""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Iterator
+from itertools import groupby
+from typing import Any
+
+from flowyarn.common.time import NO_TIMESTAMP
+from flowyarn.datastream.process_functions import KeyedProcessFunction
+from flowyarn.datastream.runtime_context import RuntimeContext
+from flowyarn.metrics.names import LATE_RECORDS
+from flowyarn.table.functions.analytic import PLACES, values_by_place
+from flowyarn.table.functions.not_a_number import findable
+from flowyarn.table.plan.aggregates import Aggregate
+from flowyarn.table.plan.ordering import Frame, Order
+from flowyarn.table.runtime.operators.aggregation import Aggregator
+from flowyarn.table.runtime.operators.changelog import Changes, OfQuery, Record, fields
+from flowyarn.table.runtime.operators.rank import RowsAtEnd, in_order
+from flowyarn.table.runtime.operators.windows import to_ms
+
+
+class OverAggregation(OfQuery, KeyedProcessFunction):
+    """Gives each record with aggregates of those before it, in the order of time.
+
+    By event time records wait until it has come so far, and are then taken in its order.
+
+    Args:
+        time: the field with the time.
+        unit, limit: how many ROWS, or for how many ms (RANGE), before a record count; None: all.
+    """
+
+    def __init__(
+        self,
+        aggregates: tuple[Aggregate, ...],
+        time: int,
+        in_event_time: bool,
+        unit: str,
+        limit: int | None,
+        changes: Changes,
+    ) -> None:
+        self._aggregates = aggregates
+        self._time = time
+        self._in_event_time = in_event_time
+        self._unit = unit
+        self._limit = limit
+        self._changes = changes
+
+    def open(self, runtime_context: RuntimeContext) -> None:
+        self._aggregator = Aggregator(self._aggregates, retracts=self._limit is not None)
+        self._aggregator.open(runtime_context)
+        #: State: the aggregates so far, and the records in the frame if it has a limit.
+        self._frame = runtime_context.get_state(self._changes.value_state("frame"))
+        #: State: time in ms -> the records that wait for the watermark to reach it.
+        self._waiting = runtime_context.get_map_state(self._changes.map_state("waiting"))
+        #: State: the time of the last processed records; older ones are late.
+        self._taken_ms = runtime_context.get_state(self._changes.value_state("taken"))
+        self._late = runtime_context.get_metrics_group().counter(LATE_RECORDS)
+
+    def close(self) -> None:
+        self._aggregator.close()
+
+    def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> Any:
+        """Take the record, or let it wait for its time."""
+        if not self._in_event_time:
+            return self._with_aggregates([value], ctx.timer_service().current_processing_time())
+        time_ms = to_ms(value[self._time])
+        if time_ms <= (self._taken_ms.value() or NO_TIMESTAMP):
+            self._late.inc()
+            return None
+        self._waiting.put(time_ms, [*(self._waiting.get(time_ms) or []), value])
+        ctx.timer_service().register_event_time_timer(time_ms)
+        return None
+
+    def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> Any:
+        records = self._waiting.get(timestamp) or []
+        self._waiting.remove(timestamp)
+        self._taken_ms.update(timestamp)
+        return self._with_aggregates(records, timestamp)
+
+    def _with_aggregates(self, records: list[Record], time_ms: int) -> list[Record]:
+        """Records of one time, each with its aggregates."""
+        aggregator = self._aggregator
+        start: tuple[list[Any], list[tuple[int, Record]]] = (aggregator.start(), [])
+        group, frame = self._frame.value() or start
+        made = []
+        for record in records:
+            aggregator.add(group, record)
+            if self._limit is not None:
+                frame.append((time_ms, record))
+            self._leave(group, frame, time_ms)
+            if self._unit == "ROWS":
+                made.append(record + aggregator.results(group))
+        self._frame.update((group, frame))
+        if self._unit == "ROWS":
+            return made
+        results = aggregator.results(group)
+        return [record + results for record in records]
+
+    def _leave(self, group: list[Any], frame: list[tuple[int, Record]], now_ms: int) -> None:
+        """Take records out of the frame that are no longer in it."""
+        if self._limit is None:
+            return
+        while frame and (
+            len(frame) > self._limit + 1
+            if self._unit == "ROWS"
+            else frame[0][0] < now_ms - self._limit
+        ):
+            self._aggregator.retract(group, frame.pop(0)[1])
+
+
+class OverFrames(RowsAtEnd):
+    """Gives the rows of a key, each with what functions say of the rows around it."""
+
+    def __init__(
+        self,
+        order: tuple[Order, ...],
+        aggregates: tuple[Aggregate, ...],
+        frame: Frame,
+        changes: Changes,
+    ) -> None:
+        super().__init__(order, changes)
+        self._frame = frame
+        self._functions = aggregates
+        self._aggregates = tuple(
+            [
+                aggregate
+                for aggregate in aggregates
+                if aggregate.function or aggregate.name not in PLACES
+            ]
+        )
+
+    def open(self, runtime_context: RuntimeContext) -> None:
+        super().open(runtime_context)
+        self._aggregator = Aggregator(self._aggregates, self._frame.first is not None)
+        self._aggregator.open(runtime_context)
+
+    def close(self) -> None:
+        self._aggregator.close()
+
+    def results(self, rows: list[Record]) -> list[Record]:
+        """The rows in order, with the functions' values behind them."""
+        rows = in_order(rows, self._order)
+        peers = _peers(rows, [one.column for one in self._order])
+        aggregated = iter(zip(*self._aggregated(rows, peers), strict=True))
+        columns = [
+            next(aggregated)
+            if function in self._aggregates
+            else values_by_place(function.name, function.arguments, rows, peers)
+            for function in self._functions
+        ]
+        return [row + values for row, values in zip(rows, zip(*columns, strict=True), strict=True)]
+
+    def _aggregated(self, rows: list[Record], peers: list[tuple[int, int]]) -> Iterator[Record]:
+        """The aggregates of each row's frame. Frames only move on: rows come in, and leave."""
+        aggregator = self._aggregator
+        group, first, last = aggregator.start(), 0, 0
+        for start, end in _frames(self._frame, rows, peers, self._order):
+            for row in rows[last:end]:
+                aggregator.add(group, row)
+            last = max(last, end)
+            for row in rows[first : min(start, last)]:
+                aggregator.retract(group, row)
+            first = max(first, min(start, last))
+            yield aggregator.results(group)
+
+
+def _peers(rows: list[Record], columns: list[int]) -> list[tuple[int, int]]:
+    """Where the rows begin and end that are equal to each row in some columns."""
+    bounds: list[tuple[int, int]] = []
+    values = fields(columns)
+    for _, group in groupby(rows, lambda row: findable(values(row))):
+        first, count = len(bounds), sum(1 for _ in group)
+        bounds += [(first, first + count)] * count
+    return bounds
+
+
+def _frames(
+    frame: Frame, rows: list[Record], peers: list[tuple[int, int]], order: tuple[Order, ...]
+) -> Iterator[tuple[int, int]]:
+    """Where each row's frame begins and ends."""
+    count, first, last = len(rows), frame.first, frame.last
+    if frame.unit == "ROWS":
+        for number in range(count):
+            start = 0 if first is None else max(number + first, 0)
+            yield start, count if last is None else min(max(number + last + 1, 0), count)
+        return
+    starts = _distant(first, rows, order) if first else [one for one, _ in peers]
+    ends = _distant(last, rows, order, behind=True) if last else [one for _, one in peers]
+    for start, end in zip(starts, ends, strict=True):
+        yield 0 if first is None else start, count if last is None else end
+
+
+def _distant(
+    by: Any, rows: list[Record], order: tuple[Order, ...], behind: bool = False
+) -> list[int]:
+    """For each row the first one whose value is at least so much greater; `behind`: still greater.
+
+    In a descending order it is less instead. Rows without a value are by themselves.
+    """
+    (one,) = order
+    values = [row[one.column] for row in rows]
+    known = [number for number, value in enumerate(values) if value is not None]
+    begin, end = (known[0], known[-1] + 1) if known else (0, 0)
+    by = -by if one.descending else by
+    stays_before = {
+        (False, False): operator.lt,
+        (False, True): operator.le,
+        (True, False): operator.gt,
+        (True, True): operator.ge,
+    }[one.descending, behind]
+    places, place = [], begin
+    for number, value in enumerate(values):
+        if value is None:
+            edges = (0, begin) if number < begin else (end, len(rows))
+            places.append(edges[behind])
+            continue
+        limit = value + by
+        while place < end and stays_before(values[place], limit):
+            place += 1
+        places.append(place)
+    return places

@@ -1,0 +1,82 @@
+"""Aggregates of so many rows of a key."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from flowyarn.datastream.process_functions import KeyedProcessFunction
+from flowyarn.datastream.runtime_context import RuntimeContext
+from flowyarn.table.plan.aggregates import Aggregate
+from flowyarn.table.plan.row_windows import RowWindows
+from flowyarn.table.runtime.operators.aggregation import Aggregator
+from flowyarn.table.runtime.operators.changelog import Changes, OfQuery, Record, at_end, key_fields
+
+
+class RowWindowAggregation(OfQuery, KeyedProcessFunction):
+    """Counts rows by key, and gives a result for each window that has all of its rows.
+
+    Args:
+        keys: fields of the records.
+        aggregates: over the fields of the records.
+        time: the field in whose order rows are counted, when a key's are through; a row without it
+            does not count. None: they are counted as they come.
+    """
+
+    def __init__(
+        self,
+        windows: RowWindows,
+        keys: tuple[int, ...],
+        aggregates: tuple[Aggregate, ...],
+        time: int | None,
+        changes: Changes,
+    ) -> None:
+        self._windows = windows
+        self._keys = keys
+        self._aggregates = aggregates
+        self._time = time
+        self._changes = changes
+        self.only_reads = all(aggregate.function is None for aggregate in aggregates)
+
+    def open(self, runtime_context: RuntimeContext) -> None:
+        self._aggregator = Aggregator(self._aggregates, self._changes.given)
+        self._aggregator.open(runtime_context)
+        #: State: the number of rows since the last window began, and the groups of windows that are
+        #: not full yet.
+        self._open = runtime_context.get_state(self._changes.value_state("windows"))
+        self._rows = runtime_context.get_list_state(self._changes.list_state("rows"))
+
+    def close(self) -> None:
+        self._aggregator.close()
+
+    def process_element(self, value: Record, ctx: KeyedProcessFunction.Context) -> Iterator[Record]:
+        """Count the row, or keep it until its place is known."""
+        if self._time is None:
+            yield from self._counted(ctx.get_current_key(), value)
+        elif value[self._time] is not None:
+            self._rows.add(value)
+            at_end(ctx)
+
+    def on_timer(
+        self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext
+    ) -> Iterator[Record]:
+        time: Any = self._time
+        for row in sorted(self._rows.get() or (), key=lambda one: one[time]):
+            yield from self._counted(ctx.get_current_key(), row)
+        self._rows.clear()
+
+    def _counted(self, key: Any, row: Record) -> Iterator[Record]:
+        """The result of the window that has all of its rows now, if one has."""
+        since, groups = self._open.value() or (0, [])
+        if since == 0:
+            groups = [*groups, self._aggregator.start()]
+        for group in groups:
+            self._aggregator.add(group, row)
+        if groups and groups[0][0] == self._windows.size:
+            full, *groups = groups
+            yield (*key_fields(key, len(self._keys)), *self._aggregator.results(full))
+        since = (since + 1) % self._windows.step
+        if since or groups:
+            self._open.update((since, groups))
+        else:
+            self._open.clear()

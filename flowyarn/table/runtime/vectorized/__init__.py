@@ -1,0 +1,1 @@
+"""Expressions and operators that process Arrow columns."""

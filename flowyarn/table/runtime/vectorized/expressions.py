@@ -1,0 +1,231 @@
+"""Expressions on Arrow's columns: as far as Arrow gives the very values that Python gives.
+
+What has no such form is left to rows (`row_projection`), and so is a batch for which Arrow raises
+an error: only the rows tell whether the value was asked for at all.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import singledispatch
+from typing import Any, Final
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from flowyarn.records.data_types import DataType, DataTypes
+from flowyarn.table.functions.type_rules import FLOATS, INTEGERS, TEXTS, comparable_type
+from flowyarn.table.plan.expressions import (
+    Apply,
+    CastTo,
+    Conditional,
+    Constant,
+    Expression,
+    Reference,
+    references,
+)
+from flowyarn.table.runtime.evaluation.types import arrow_type
+
+#: Computes an expression for a batch: an array, or a scalar.
+Column = Callable[[pa.RecordBatch], Any]
+
+#: Data types whose values Arrow holds unchanged.
+_PLAIN: Final = (*INTEGERS, "DOUBLE", "BOOLEAN", *TEXTS, "DATE", "TIMESTAMP", "TIMESTAMP_LTZ")
+
+#: A decimal type that is wide enough for every number which Arrow's casts accept.
+_EXACT: Final = pa.decimal256(76, 38)
+
+#: Precision in TO_TIMESTAMP_LTZ -> unit, and the range of numbers that Python's datetime can
+#: represent.
+_MOMENTS: Final = {
+    0: ("s", -62_135_596_800, 253_402_300_799),
+    3: ("ms", -62_135_596_800_000, 253_402_300_799_999),
+}
+
+_ARITHMETIC: Final = {"+": pc.add, "-": pc.subtract, "*": pc.multiply, "/": pc.divide}
+_COMPARISONS: Final = {
+    "=": pc.equal,
+    "<>": pc.not_equal,
+    "<": pc.less,
+    "<=": pc.less_equal,
+    ">": pc.greater,
+    ">=": pc.greater_equal,
+}
+
+
+class NotOnColumns(Exception):
+    """An expression has to be carried out on rows."""
+
+
+def _ascii_only(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Python and Arrow agree on letters of ASCII; of others they do not always."""
+
+    def apply(texts: Any) -> Any:
+        if not pc.all(pc.string_is_ascii(texts), skip_nulls=True, min_count=0).as_py():
+            raise pa.ArrowInvalid("letters beyond ASCII")
+        return function(texts)
+
+    return apply
+
+
+_FUNCTIONS: Final[dict[str, Callable[..., Any]]] = {
+    "AND": pc.and_kleene,
+    "OR": pc.or_kleene,
+    "NOT": pc.invert,
+    "IS NULL": pc.is_null,
+    "CHAR_LENGTH": pc.utf8_length,
+    "UPPER": _ascii_only(pc.ascii_upper),
+    "LOWER": _ascii_only(pc.ascii_lower),
+    "||": lambda left, right: pc.binary_join_element_wise(left, right, ""),
+}
+
+
+@singledispatch
+def column(expression: Expression) -> Column:
+    """What computes an expression for a batch.
+
+    Raises:
+        NotOnColumns: it has no form on columns.
+    """
+    raise NotOnColumns
+
+
+@column.register
+def _(expression: Reference) -> Column:
+    return lambda batch: batch.column(expression.index)
+
+
+@column.register
+def _(expression: Constant) -> Column:
+    scalar = pa.scalar(expression.value, _plain(expression.data_type))
+    return lambda batch: scalar
+
+
+@column.register
+def _(expression: CastTo) -> Column:
+    given, wanted = expression.value.data_type, expression.data_type
+    widens = given.name in INTEGERS and (
+        wanted.name == "DOUBLE" or INTEGERS.get(wanted.name, 0) >= INTEGERS[given.name]
+    )
+    if not widens and not (given.name in TEXTS and wanted.name == "VARCHAR"):
+        raise NotOnColumns
+    return _operand(expression.value, wanted)
+
+
+@column.register
+def _(expression: Conditional) -> Column:
+    *branches, otherwise = [
+        _operand(part, part.data_type if number % 2 == 0 else expression.data_type)
+        for number, part in enumerate(expression.parts[:-1])
+    ] + [_operand(expression.parts[-1], expression.data_type)]
+    steps = list(zip(branches[-2::-2], branches[::-2], strict=True))
+
+    def choose(batch: pa.RecordBatch) -> Any:
+        chosen = otherwise(batch)
+        for condition, value in steps:
+            chosen = pc.if_else(pc.fill_null(condition(batch), False), value(batch), chosen)
+        return chosen
+
+    return choose
+
+
+@column.register
+def _(expression: Apply) -> Column:
+    name, arguments = expression.function, expression.arguments
+    types = [argument.data_type for argument in arguments]
+    if name in _COMPARISONS:
+        common = comparable_type(*types)
+        assert common is not None, "the binder looked"
+        return _applied(_COMPARISONS[name], arguments, common)
+    if name in _ARITHMETIC and expression.data_type.name in (*INTEGERS, "DOUBLE"):
+        return _applied(_ARITHMETIC[name], arguments, expression.data_type)
+    if name in _FUNCTIONS:
+        return _applied(_FUNCTIONS[name], arguments)
+    if name == "$FROM_RECORD" and expression.data_type.name == "DECIMAL":
+        return _fitted(column(arguments[0]), *expression.data_type.parameters)
+    if name == "TO_TIMESTAMP_LTZ":
+        return _moment(*arguments)
+    if name == "LIKE" and len(arguments) == 2 and isinstance(arguments[1], Constant):
+        return _like(arguments[0], arguments[1].value)
+    raise NotOnColumns
+
+
+def _like(text: Expression, pattern: str | None) -> Column:
+    if pattern is None or "\\" in pattern:
+        raise NotOnColumns
+    texts = _operand(text, text.data_type)
+    return lambda batch: pc.match_like(texts(batch), pattern)
+
+
+def _moment(number: Expression, precision: Expression | None = None) -> Column:
+    """Points in time of whole numbers."""
+    digits = 3 if precision is None else None
+    if isinstance(precision, Constant):
+        digits = precision.value
+    if number.data_type.name not in INTEGERS or not references(number) or digits not in _MOMENTS:
+        raise NotOnColumns
+    unit, first, last = _MOMENTS[digits]
+    numbers = _operand(number, DataTypes.BIGINT())
+
+    def convert(batch: pa.RecordBatch) -> Any:
+        counts = numbers(batch)
+        inside = pc.and_(pc.greater_equal(counts, first), pc.less_equal(counts, last))
+        if not pc.all(inside, skip_nulls=True, min_count=0).as_py():
+            raise pa.ArrowInvalid("a time before the year 1 or after the year 9999")
+        return counts.cast(pa.timestamp(unit))
+
+    return convert
+
+
+def _fitted(texts: Column, precision: int, scale: int) -> Column:
+    """Numbers, which are texts in columns, with as many digits as a DECIMAL has."""
+
+    def fit(batch: pa.RecordBatch) -> Any:
+        exact = texts(batch).cast(_EXACT)
+        rounded = pc.round(exact, ndigits=scale, round_mode="half_towards_infinity")
+        return rounded.cast(pa.decimal128(precision, scale))
+
+    return fit
+
+
+def _applied(
+    function: Callable[..., Any],
+    arguments: tuple[Expression, ...],
+    data_type: DataType | None = None,
+) -> Column:
+    """A function of arguments that are all cast to one type, or are of their own."""
+    columns = [_operand(argument, data_type or argument.data_type) for argument in arguments]
+    return lambda batch: function(*[one(batch) for one in columns])
+
+
+def _plain(data_type: DataType) -> pa.DataType:
+    if data_type.name not in _PLAIN:
+        raise NotOnColumns
+    return arrow_type(data_type)
+
+
+def _operand(expression: Expression, wanted: DataType) -> Column:
+    """An expression to be computed with, as values of a type."""
+    if expression.data_type.name in FLOATS and expression.data_type.name != "DOUBLE":
+        raise NotOnColumns
+    _plain(expression.data_type) if expression.data_type.name != "NULL" else None
+    kind = _plain(wanted)
+    if isinstance(expression, Constant) and expression.data_type.name in (*INTEGERS, "NULL"):
+        scalar = pa.scalar(expression.value, kind)
+        return lambda batch: scalar
+    if expression.data_type.name in TEXTS and wanted.name not in TEXTS:
+        raise NotOnColumns
+    operand = column(expression)
+
+    def cast(batch: pa.RecordBatch) -> Any:
+        values = operand(batch)
+        return values if values.type == kind else values.cast(kind)
+
+    return cast
+
+
+def full(values: Any, count: int) -> pa.Array:
+    """An array; one value becomes as many as there are rows."""
+    if isinstance(values, pa.Scalar):
+        return pa.repeat(values, count)
+    return values

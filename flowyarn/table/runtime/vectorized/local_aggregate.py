@@ -1,0 +1,162 @@
+"""Records of the same key as one, before they travel: aggregates of whole columns, by Arrow.
+
+Flink calls it the local phase of an aggregation. Sums of floats are added in another order than one
+by one, as they are there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+from flowyarn.common.typeinfo import TypeInformation
+from flowyarn.records.data_types import DataType
+from flowyarn.table.functions.type_rules import INTEGERS, TEXTS
+from flowyarn.table.plan.aggregates import Aggregate
+from flowyarn.table.plan.windows import Windows
+from flowyarn.table.runtime.operators.aggregation import Partial
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+_KEYS: Final = (*INTEGERS, *TEXTS, "BOOLEAN", "DATE", "TIMESTAMP")
+_SUMMED: Final = (*INTEGERS, "DOUBLE")
+_COMPARED: Final = (*INTEGERS, *TEXTS, "DATE", "TIMESTAMP")
+
+#: The limit of signed 64-bit integers.
+_LONG: Final = 2**63
+
+
+def may_combine(
+    types: Sequence[DataType],
+    keys: tuple[int, ...],
+    aggregates: tuple[Aggregate, ...],
+    windows: Windows | None,
+) -> bool:
+    """Whether Arrow's aggregates are those of SQL, and their states those of `Aggregator`."""
+    if keys != tuple(range(len(keys))) or (windows is not None and windows.kind == "SESSION"):
+        return False
+    if any(types[key].name not in _KEYS for key in keys):
+        return False
+    for aggregate in aggregates:
+        kinds = [types[index].name for index in aggregate.arguments]
+        fits = {
+            "COUNT": len(kinds) <= 1,
+            "SUM": kinds and kinds[0] in _SUMMED,
+            "AVG": kinds and kinds[0] in _SUMMED,
+            "MIN": kinds and kinds[0] in _COMPARED,
+            "MAX": kinds and kinds[0] in _COMPARED,
+        }.get(aggregate.name)
+        if (
+            not fits
+            or aggregate.distinct
+            or aggregate.condition is not None
+            or aggregate.function is not None
+        ):
+            return False
+    return True
+
+
+class Combination:
+    """Makes `Partial`s of columns.
+
+    Args:
+        keys: how many columns are the key; they stand first.
+        windows: by the column `time`; None: there are none.
+        type_info: the records' type.
+    """
+
+    def __init__(
+        self,
+        type_info: TypeInformation,
+        keys: int,
+        aggregates: tuple[Aggregate, ...],
+        windows: Windows | None,
+        time: int | None,
+    ) -> None:
+        self.type_info = type_info
+        self._keys = keys
+        self._aggregates = aggregates
+        self._windows = windows
+        self._time = time
+
+    def of_columns(self, batches: list[pa.RecordBatch]) -> list[Partial] | None:
+        """One for each key and slice; None where only rows give the very result."""
+        import pyarrow as pa
+
+        given = pa.Table.from_batches(batches)
+        columns = {f"k{index}": given.column(index) for index in range(self._keys)}
+        if self._windows is not None:
+            ends = self._slice_ends(given)
+            if ends is None:
+                return None
+            columns["end"] = ends
+        names = list(columns)
+        wanted: list[tuple[Any, str]] = [([], "count_all")]
+        for number, aggregate in enumerate(self._aggregates):
+            if not aggregate.arguments:
+                continue
+            column = given.column(aggregate.arguments[0])
+            if aggregate.name in ("SUM", "AVG") and not _sums_fit(column):
+                return None
+            if aggregate.name in ("MIN", "MAX") and _has_nan(column):
+                return None
+            columns[f"a{number}"] = column
+            functions = {"COUNT": ("count",), "MIN": ("min",), "MAX": ("max",)}
+            for function in functions.get(aggregate.name, ("sum", "count")):
+                wanted.append((f"a{number}", function))
+        table = pa.table(columns)
+        combined = table.group_by(names, use_threads=False).aggregate(wanted)
+        lists = {name: combined.column(name).to_pylist() for name in combined.column_names}
+        counts = lists["count_all"]
+        states = [
+            self._states(number, aggregate, lists)
+            for number, aggregate in enumerate(self._aggregates)
+        ]
+        groups = zip(counts, *states, strict=True)
+        ends_of = lists["end"] if self._windows is not None else [0] * len(counts)
+        keys = [lists[f"k{index}"] for index in range(self._keys)]
+        return list(map(Partial, zip(*keys, ends_of, groups, strict=True)))
+
+    def _states(self, number: int, aggregate: Aggregate, lists: dict[str, list[Any]]) -> list[Any]:
+        """The aggregate's state of each group, as its `Kernel` has it."""
+        if not aggregate.arguments:
+            return lists["count_all"]
+        if aggregate.name in ("COUNT", "MIN", "MAX"):
+            return lists[f"a{number}_{aggregate.name.lower()}"]
+        sums, counts = lists[f"a{number}_sum"], lists[f"a{number}_count"]
+        return [(total or 0, count) for total, count in zip(sums, counts, strict=True)]
+
+    def _slice_ends(self, given: pa.Table) -> pa.Array | None:
+        """The end of each record's slice, in ms; None where a time is missing or before 1970."""
+        import numpy as np
+        import pyarrow as pa
+
+        assert self._time is not None and self._windows is not None
+        column = given.column(self._time)
+        if column.null_count:
+            return None
+        times = column.cast(pa.timestamp("ms"), safe=False).cast(pa.int64()).to_numpy()
+        length, offset = self._windows.slice_ms, self._windows.offset_ms
+        return pa.array(times - np.mod(times - offset, length) + length)
+
+
+def _has_nan(column: pa.ChunkedArray) -> bool:
+    """Whether there is a NaN, which Arrow leaves out where it looks for extremes."""
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    return pa.types.is_floating(column.type) and bool(pc.any(pc.is_nan(column)).as_py())
+
+
+def _sums_fit(column: pa.ChunkedArray) -> bool:
+    """Whether no sum of some of these numbers needs more than 64 bits."""
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    if not pa.types.is_integer(column.type):
+        return True
+    extremes = pc.min_max(column).as_py()
+    if extremes["min"] is None:
+        return True
+    return bool(max(-extremes["min"], extremes["max"]) * len(column) < _LONG)

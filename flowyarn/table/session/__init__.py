@@ -1,0 +1,1 @@
+"""Execution of SQL statements and Table API operations in a session."""

@@ -1,0 +1,508 @@
+"""What each statement of SQL does to a session."""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import singledispatchmethod
+from typing import TYPE_CHECKING, Any, Final
+
+from flowyarn.common.types import Row
+from flowyarn.config.check import check, hide_secrets, without_secrets
+from flowyarn.config.options import JARS
+from flowyarn.datastream.stream_execution_environment import left_out_because
+from flowyarn.errors import SqlError
+from flowyarn.records.data_types import DataTypes, RowField
+from flowyarn.system.read_only import read_only_scope
+from flowyarn.table.binder.builder import project
+from flowyarn.table.catalog_backend import ChangeableTables
+from flowyarn.table.connectors.old_options import renewed
+from flowyarn.table.explain_detail import ExplainDetail
+from flowyarn.table.functions.analytic import function_names
+from flowyarn.table.functions.operators import like
+from flowyarn.table.functions.type_rules import with_nullability
+from flowyarn.table.plan.relations import Relation
+from flowyarn.table.schema import Schema
+from flowyarn.table.session.alter_table import altered
+from flowyarn.table.session.catalogs import View
+from flowyarn.table.session.insert_binder import InsertBinder
+from flowyarn.table.session.show_create import definition, expression_text
+from flowyarn.table.session.sink_planning import Insertion
+from flowyarn.table.sql.nodes import (
+    AlterTable,
+    Column,
+    CreateFunction,
+    CreateNamespace,
+    CreateTable,
+    CreateView,
+    Describe,
+    Drop,
+    Explain,
+    Insert,
+    Jar,
+    Node,
+    Query,
+    Rename,
+    Reset,
+    SetOption,
+    Show,
+    StatementSet,
+    StopJob,
+    TableName,
+    Use,
+)
+from flowyarn.table.sql.statements import parse_statement
+from flowyarn.table.sql.tokens import SqlText
+from flowyarn.table.sql.unparse import quoted
+from flowyarn.table.table_descriptor import TableDescriptor
+from flowyarn.table.table_result import TableResult
+
+if TYPE_CHECKING:
+    from flowyarn.table.table_environment import TableEnvironment
+
+#: Parts that CREATE TABLE ... LIKE can exclude.
+_LEFT_OUT: Final = frozenset(("CONSTRAINTS", "GENERATED", "OPTIONS", "PARTITIONS", "WATERMARKS"))
+
+
+def _text(text: str) -> TableResult:
+    """A result that is one text."""
+    return TableResult([RowField("result", DataTypes.STRING(False))], [Row(text)], is_text=True)
+
+
+def _condition(node: Show) -> Callable[[str], bool]:
+    """Which names are shown."""
+    if node.pattern is None:
+        return lambda name: True
+    pattern = node.pattern.lower() if node.any_case else node.pattern
+    return lambda name: like(name.lower() if node.any_case else name, pattern) != node.negated
+
+
+def _python_function(target: str) -> Any:
+    """A function by its full name, as `module.function`."""
+    module, _, name = target.rpartition(".")
+    try:
+        return getattr(importlib.import_module(module), name)
+    except (ImportError, AttributeError, ValueError) as error:
+        raise SqlError(f"there is no Python function {target!r}", detail=str(error)) from error
+
+
+class Statements:
+    """Executes statements.
+
+    Args:
+        shows_secrets: Whether SHOW CREATE TABLE includes passwords. SET never lists them.
+    """
+
+    def __init__(self, environment: TableEnvironment, *, shows_secrets: bool = True) -> None:
+        self._shows_secrets = shows_secrets
+        self._environment = environment
+        self._session = environment._session
+        self._catalogs = self._session.catalogs
+        self._text = SqlText("")
+
+    def execute(self, statement: str) -> TableResult:
+        """Execute one statement.
+
+        Raises:
+            SqlError: it is wrong; names line and column.
+        """
+        node = parse_statement(statement)
+        return self.run(node, SqlText(statement))
+
+    def run(self, node: Node, text: SqlText) -> TableResult:
+        """Execute a statement that was read already."""
+        self._text = text
+        return self._run(node)
+
+    def explain(self, statement: str, details: Sequence[ExplainDetail] = ()) -> str:
+        """How a query or INSERT would be carried out."""
+        node = parse_statement(statement)
+        self._text = SqlText(statement)
+        return self._explained(node.statement if isinstance(node, Explain) else node, details)
+
+    @singledispatchmethod
+    def _run(self, node: Node) -> TableResult:
+        raise AssertionError(f"{node} is no statement")
+
+    # -------------------------------------------------------------------------------- queries
+
+    def _relation(self, query: Query) -> Relation:
+        return self._session.bound(query, self._text)
+
+    @_run.register
+    def _(self, node: Query) -> TableResult:
+        return self._session.collect(self._relation(node))
+
+    @_run.register
+    def _(self, node: Insert) -> TableResult:
+        return self._session.insert([self._insertion(node)])
+
+    @_run.register
+    def _(self, node: StatementSet) -> TableResult:
+        return self._session.insert(list(map(self._insertion, node.inserts)))
+
+    def _insertion(self, node: Insert) -> Insertion:
+        return InsertBinder(self._session, self._text).insertion(node)
+
+    @_run.register
+    def _(self, node: Explain) -> TableResult:
+        details = [ExplainDetail[one] for one in node.details]
+        return _text(self._explained(node.statement, details))
+
+    @read_only_scope()
+    def _explained(self, node: Node, details: Sequence[ExplainDetail] = ()) -> str:
+        if isinstance(node, Query):
+            return self._session.explain([self._relation(node)], details)
+        if isinstance(node, Insert | StatementSet):
+            nodes = node.inserts if isinstance(node, StatementSet) else (node,)
+            return self._session.explain_insertions(list(map(self._insertion, nodes)), details)
+        raise self._text.error("only queries and INSERT can be explained", node.position)
+
+    # ------------------------------------------------------------------------------------ DDL
+
+    def _exists(self, path: Sequence[str], if_not_exists: bool) -> bool:
+        return if_not_exists and self._catalogs.entry(self._catalogs.path(path)) is not None
+
+    @_run.register
+    def _(self, node: CreateTable) -> TableResult:
+        if self._exists(node.path, node.if_not_exists):
+            return TableResult()
+        owner = None if node.temporary else self._owner(node)
+        table = self._described(node, None if owner is None else owner.connector)
+        self._session.add_table(node.path, table, self._text, owner)
+        if node.query is None:
+            return TableResult()
+        insert = Insert(node.path, node.query, position=node.position)
+        return self._session.insert([self._insertion(insert)])
+
+    def _described(self, node: CreateTable, usual: str | None) -> TableDescriptor:
+        """A new table; `usual`: the connector of those that do not say theirs."""
+        columns, options = node.columns, dict(node.options)
+        watermark, primary_key = node.watermark, node.primary_key
+        partition_keys = node.partitioned_by
+        if node.like:
+            found = self._catalogs.find(node.like, self._text, node.position)
+            if not isinstance(found, TableDescriptor):
+                raise self._text.error("a table is LIKE a table, not a view", node.position)
+            out = _LEFT_OUT if "ALL" in node.excluded else node.excluded
+            given = found.schema.columns
+            kept = [one for one in given if one.expression is None or "GENERATED" not in out]
+            own = [one.name for one in columns]
+            columns = (*[one for one in kept if one.name not in own], *columns)
+            if "OPTIONS" not in out:
+                options = {**found.get_options(), **options}
+            if "WATERMARKS" not in out:
+                watermark = watermark or found.schema.watermark
+            if "CONSTRAINTS" not in out:
+                primary_key = primary_key or found.schema.primary_key
+            if "PARTITIONS" not in out:
+                partition_keys = partition_keys or found.partition_keys
+        if node.query is not None and not columns:
+            fields = self._relation(node.query).fields
+            columns = tuple([Column(one.name, one.data_type) for one in fields])
+        options = renewed(options)
+        connector = options.pop("connector", usual)
+        if connector is None:
+            raise self._text.error(
+                "a table needs a connector", node.position, "WITH ('connector' = '...', ...)"
+            )
+        names = [one.name for one in columns]
+        for name in (*primary_key, *partition_keys):
+            if name not in names:
+                raise self._text.error(f"there is no column {name!r}", node.position)
+        for one in columns:
+            if names.count(one.name) > 1:
+                raise self._text.error(f"there are two columns {one.name!r}", one.position)
+        schema = Schema(columns, watermark, primary_key)
+        return TableDescriptor(connector, schema, options, partition_keys, node.comment)
+
+    @_run.register
+    def _(self, node: CreateView) -> TableResult:
+        if self._exists(node.path, node.if_not_exists):
+            return TableResult()
+        if not node.temporary and self._owner(node) is not None:
+            raise self._text.error(
+                "views are kept for this session only", node.position, "CREATE TEMPORARY VIEW"
+            )
+        if node.replaces:
+            self._entry(node, View, "view")
+        text = self._text
+
+        def bind() -> Relation:
+            relation = self._session.bound(node.query, text)
+            if not node.columns:
+                return relation
+            if len(node.columns) != len(relation.fields):
+                raise text.error(
+                    f"the view names {len(node.columns)} columns, and the query gives "
+                    f"{len(relation.fields)}",
+                    node.position,
+                )
+            return project(relation, list(zip(node.columns, relation.references(), strict=True)))
+
+        self._catalogs.put(node.path, View(bind(), node.text, bind), replaces=node.replaces)
+        return TableResult()
+
+    def _entry(self, node: AlterTable | CreateView | Rename, kind: type, name: str) -> Any:
+        """The table or view that is to be changed."""
+        found = self._catalogs.find(node.path, self._text, node.position)
+        if not isinstance(found, kind):
+            raise self._text.error(f"{'.'.join(node.path)!r} is no {name}", node.position)
+        return found
+
+    def _owner(self, node: CreateTable | CreateView | AlterTable | Rename) -> Any:
+        """Whoever makes and changes tables of that name; None: the session itself."""
+        path = self._catalogs.path(node.path)
+        return None if path in self._catalogs.entries else self._owner_of(path[0], node)
+
+    def _owner_of(self, catalog: str, node: Node) -> ChangeableTables | None:
+        try:
+            return self._catalogs.owner(catalog)
+        except SqlError as error:
+            raise self._text.error(error.message, node.position, error.hint) from error
+
+    @_run.register
+    def _(self, node: StopJob) -> TableResult:
+        raise self._text.error(
+            "a program cannot stop jobs by STOP JOB",
+            node.position,
+            "result.get_job_client().cancel(), or `flow stop`",
+        )
+
+    @_run.register
+    def _(self, node: AlterTable) -> TableResult:
+        if node.if_exists and not self._exists(node.path, True):
+            return TableResult()
+        owner = self._owner(node)
+        table = altered(self._entry(node, TableDescriptor, "table"), node, self._text)
+        self._session.add_table(node.path, table, self._text, owner, replaces=True)
+        return TableResult()
+
+    @_run.register
+    def _(self, node: Rename) -> TableResult:
+        if node.if_exists and not self._exists(node.path, True):
+            return TableResult()
+        kind = View if node.kind == "VIEW" else TableDescriptor
+        owner = self._owner(node)
+        found = self._entry(node, kind, node.kind.lower())
+        if owner is not None:
+            (catalog, *old), (other, *new) = map(self._catalogs.path, (node.path, node.new_path))
+            if catalog != other:
+                raise self._text.error("a table stays in its catalog", node.position)
+            owner.rename(*old, *new)
+            return TableResult()
+        self._catalogs.put(node.new_path, found, replaces=False)
+        self._catalogs.forget(self._catalogs.path(node.path))
+        return TableResult()
+
+    @_run.register
+    def _(self, node: CreateFunction) -> TableResult:
+        if node.language != "PYTHON":
+            raise self._text.error(
+                f"functions of {node.language.capitalize()} are not supported: there is no JVM",
+                node.position,
+                "AS 'module.function' LANGUAGE PYTHON",
+            )
+        name = node.path[-1]
+        if self._catalogs.function(name) is not None:
+            if node.if_not_exists:
+                return TableResult()
+            raise self._text.error(f"there is a function {name!r} already", node.position)
+        self._environment.create_temporary_function(name, _python_function(node.target))
+        return TableResult()
+
+    @_run.register
+    def _(self, node: CreateNamespace) -> TableResult:
+        name = node.path[-1]
+        if node.kind == "CATALOG":
+            if not (node.if_not_exists and name in self._catalogs.catalog_names()):
+                self._catalogs.create(name, dict(node.options))
+            return TableResult()
+        catalog = self._catalog_of(node)
+        owner, known = self._owner_of(catalog, node), self._catalogs.databases_of(catalog)
+        if name in known and not node.if_not_exists:
+            raise self._text.error(f"there is a database {name!r} already", node.position)
+        if name not in known:
+            if owner is not None:
+                owner.create_database(name, dict(node.options))
+            known.append(name)
+        return TableResult()
+
+    @_run.register
+    def _(self, node: Drop) -> TableResult:
+        name = node.path[-1]
+        if node.kind == "FUNCTION":
+            found = self._environment.drop_temporary_function(name)
+        elif node.kind in ("TABLE", "VIEW"):
+            path = ".".join(node.path)
+            environment = self._environment
+            if node.kind == "VIEW":
+                found = environment.drop_temporary_view(path)
+            elif node.temporary:
+                found = environment.drop_temporary_table(path)
+            else:
+                found = environment.drop_table(path)
+        else:
+            found = self._drop_namespace(node)
+        if not found and not node.if_exists:
+            raise self._text.error(f"there is no {node.kind.lower()} {name!r}", node.position)
+        return TableResult()
+
+    def _catalog_of(self, node: CreateNamespace | Drop) -> str:
+        return node.path[0] if len(node.path) > 1 else self._catalogs.current[0]
+
+    def _drop_namespace(self, node: Drop) -> bool:
+        name = node.path[-1]
+        if node.kind == "CATALOG":
+            place: tuple[str, ...] = (name,)
+            known = self._catalogs.drop(name)
+        else:
+            catalog = self._catalog_of(node)
+            owner, databases = self._owner_of(catalog, node), self._catalogs.databases_of(catalog)
+            place, known = (catalog, name), name in databases
+            if known and owner is not None:
+                owner.drop_database(name, node.cascade)
+            databases[:] = [one for one in databases if one != name]
+        for path in list(self._catalogs.entries):
+            if path[: len(place)] == place:
+                self._catalogs.forget(path)
+        return known
+
+    @_run.register
+    def _(self, node: Use) -> TableResult:
+        if node.kind == "CATALOG":
+            self._environment.use_catalog(node.path[0])
+        else:
+            if len(node.path) > 1:
+                self._environment.use_catalog(node.path[0])
+            self._environment.use_database(node.path[-1])
+        return TableResult()
+
+    # -------------------------------------------------------------------------------- options
+
+    @_run.register
+    def _(self, node: SetOption) -> TableResult:
+        configuration = self._environment.get_config().get_configuration()
+        if node.key is None:
+            values = hide_secrets(configuration.to_dict())
+            return TableResult.of_texts(["key", "value"], sorted(values.items()))
+        checked = {node.key: node.value or ""}
+        # An option without effect is not checked: each job warns of it.
+        if left_out_because(node.key, node.value or "") is None:
+            checked, _ = check(checked)
+        for key, value in checked.items():
+            configuration.set_string(key, value)
+        return TableResult()
+
+    @_run.register
+    def _(self, node: Reset) -> TableResult:
+        configuration = self._environment.get_config().get_configuration()
+        for key in [node.key] if node.key else list(configuration.to_dict()):
+            configuration.remove_config(key)
+        return TableResult()
+
+    @_run.register
+    def _(self, node: Jar) -> TableResult:
+        configuration = self._environment.get_config().get_configuration()
+        known = [one for one in configuration.get(JARS) or [] if one != node.path]
+        configuration.set(JARS, [*known, node.path] if node.adds else known)
+        return TableResult()
+
+    # ---------------------------------------------------------------------------------- shown
+
+    @_run.register
+    def _(self, node: Show) -> TableResult:
+        environment = self._environment
+        if node.what.startswith("CREATE"):
+            return _text(self._created(node))
+        fits = _condition(node)
+        if node.what == "COLUMNS":
+            found = self._run(Describe(node.path, position=node.position))
+            kept = [[*one] for one in found.collect() if fits(one[0])]
+            return TableResult.of_texts([one.name for one in found.fields], kept)
+        shown = {
+            "CATALOGS": ("catalog name", environment.list_catalogs),
+            "CURRENT CATALOG": (
+                "current catalog name",
+                lambda: [environment.get_current_catalog()],
+            ),
+            "CURRENT DATABASE": (
+                "current database name",
+                lambda: [environment.get_current_database()],
+            ),
+            "DATABASES": ("database name", lambda: self._databases_in(node)),
+            "FUNCTIONS": ("function name", self._function_names),
+            "JARS": ("jars", lambda: environment.get_config().get_configuration().get(JARS) or []),
+            "TABLES": ("table name", lambda: self._names_in(node, None)),
+            "USER FUNCTIONS": ("function name", environment.list_user_defined_functions),
+            "VIEWS": ("view name", lambda: self._names_in(node, View)),
+        }
+        if node.what not in shown:
+            raise self._text.error(f"SHOW {node.what} is not supported", node.position, "flow list")
+        name, names = shown[node.what]
+        return TableResult.of_texts([name], [[one] for one in names() if fits(one)])
+
+    def _databases_in(self, node: Show) -> list[str]:
+        if len(node.path) > 1:
+            raise self._text.error("databases are in a catalog, which has one name", node.position)
+        catalog = node.path[0] if node.path else self._catalogs.current[0]
+        return sorted(self._catalogs.databases_of(catalog))
+
+    def _names_in(self, node: Show, kind: type | None) -> list[str]:
+        """The tables and views of a database, or one of these."""
+        if not node.path:
+            return self._catalogs.names(kind)
+        catalog, database, _ = self._catalogs.path((*node.path, ""))
+        if not self._catalogs.has_database(catalog, database):
+            raise self._text.error(f"there is no database {catalog}.{database}", node.position)
+        return self._catalogs.names(kind, (catalog, database))
+
+    def _function_names(self) -> list[str]:
+        names = set(map(str.lower, function_names()))
+        return sorted(names | set(self._environment.list_user_defined_functions()))
+
+    def _created(self, node: Show) -> str:
+        entry = self._catalogs.find(node.path, self._text, node.position)
+        name = quoted(*self._catalogs.path(node.path))
+        if isinstance(entry, View):
+            query = entry.text if self._shows_secrets else without_secrets(entry.text)
+            return f"CREATE VIEW {name} AS {query or 'a table of the Table API'}"
+        if not self._shows_secrets:
+            entry = replace(entry, options=hide_secrets(entry.options))
+        return definition(self._catalogs.path(node.path), entry)
+
+    @_run.register
+    def _(self, node: Describe) -> TableResult:
+        entry = self._catalogs.find(node.path, self._text, node.position)
+        relation = self._catalogs.relation(TableName(node.path, position=node.position), self._text)
+        keys: tuple[str, ...] = ()
+        computed: dict[str, str] = {}
+        watermark = None
+        if isinstance(entry, TableDescriptor):
+            keys, watermark = entry.schema.primary_key, entry.schema.watermark
+            computed = {
+                one.name: f"AS {expression_text(one)}"
+                for one in entry.schema.columns
+                if one.expression
+            }
+            computed |= {
+                one.name: f"METADATA FROM '{one.metadata}'" for one in entry.schema.metadata
+            }
+        rows = []
+        for index, field in enumerate(relation.fields):
+            kind = str(with_nullability(field.data_type, True))
+            time = relation.times.get(index)
+            rows.append(
+                [
+                    field.name,
+                    f"{kind} *{time}*" if time else kind,
+                    "TRUE" if field.data_type.nullable and field.name not in keys else "FALSE",
+                    f"PRI({', '.join(keys)})" if field.name in keys else None,
+                    computed.get(field.name),
+                    expression_text(watermark)
+                    if watermark is not None and watermark.column == field.name
+                    else None,
+                ]
+            )
+        return TableResult.of_texts(["name", "type", "null", "key", "extras", "watermark"], rows)

@@ -1,0 +1,122 @@
+"""What an INSERT writes, and where: its rows get all columns of the table."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from flowyarn.errors import SqlError
+from flowyarn.system.text import nearest
+from flowyarn.table import connectors
+from flowyarn.table.binder.builder import project
+from flowyarn.table.binder.expression_binder import adapted
+from flowyarn.table.functions.type_rules import NULL
+from flowyarn.table.plan.expressions import Constant, Expression
+from flowyarn.table.plan.relations import Literals, Relation
+from flowyarn.table.session.session import Session
+from flowyarn.table.session.sink_planning import Insertion
+from flowyarn.table.sql.nodes import Insert, Literal
+from flowyarn.table.sql.statements import parse_path
+from flowyarn.table.sql.tokens import SqlText
+from flowyarn.table.table_descriptor import TableDescriptor
+from flowyarn.table.translation import constant_rows
+
+
+class InsertBinder:
+    """Binds the INSERTs of one text.
+
+    Args:
+        session: has the tables.
+        text: what the program has written; errors show where in it they are.
+    """
+
+    def __init__(self, session: Session, text: SqlText | None = None) -> None:
+        self._session = session
+        self._text = text or SqlText("")
+
+    def target(self, path: Sequence[str], position: int = -1) -> TableDescriptor:
+        """The table of that name.
+
+        Raises:
+            SqlError: there is none, or it is a view.
+        """
+        entry = self._session.catalogs.find(path, self._text, position)
+        if not isinstance(entry, TableDescriptor):
+            raise self._text.error(f"nothing can be written to the view {path[-1]!r}", position)
+        return entry
+
+    def named_target(self, target: str | TableDescriptor) -> tuple[TableDescriptor, str]:
+        """A table that the Table API names or describes, and its name in messages."""
+        if isinstance(target, TableDescriptor):
+            connectors.check(target)
+            return target, "*anonymous*"
+        return self.target(parse_path(target)), target
+
+    def insertion(self, node: Insert) -> Insertion:
+        """What an INSERT writes, and where.
+
+        Raises:
+            SqlError: it is wrong; names line and column of the text.
+        """
+        table = self.target(node.path, node.position)
+        if node.options:
+            table = connectors.hinted(table, dict(node.options))
+        rows = self._session.bound(node.query, self._text)
+        constants = self._constants(node, table)
+        if node.columns or constants:
+            rows = self._completed(rows, node, constants, table)
+        partition = None
+        if table.partition_keys and set(table.partition_keys) <= constants.keys():
+            keys = [(key, constants[key]) for key in table.partition_keys]
+            values = constant_rows(
+                project(Literals((), ((),)), keys), self._session.config.settings
+            )
+            partition = tuple(values[0]) if values else None
+        return Insertion(rows, table, node.path[-1], node.overwrite, partition)
+
+    def _constants(self, node: Insert, table: TableDescriptor) -> dict[str, Expression]:
+        """The columns whose values are behind PARTITION."""
+        types = {field.name: field.data_type for field in table.schema.written_fields}
+        constants = {}
+        for name, value in node.partition:
+            if name not in types:
+                raise self._no_column(name, node, list(types))
+            if not isinstance(value, Literal):
+                raise self._text.error("PARTITION gives constants", value.position)
+            constants[name] = adapted(Constant(value.data_type, value.value), types[name])
+        return constants
+
+    def _completed(
+        self,
+        rows: Relation,
+        node: Insert,
+        constants: Mapping[str, Expression],
+        table: TableDescriptor,
+    ) -> Relation:
+        """All columns of a table, of which the query gives some."""
+        fields = table.schema.written_fields
+        known = [field.name for field in fields]
+        names = node.columns or tuple([name for name in known if name not in constants])
+        if len(names) != len(rows.fields):
+            raise self._text.error(
+                f"{len(names)} columns are named, and the query gives {len(rows.fields)}",
+                node.position,
+            )
+        for name in names:
+            if name not in known:
+                raise self._no_column(name, node, known)
+        columns = []
+        for field in fields:
+            if field.name in names:
+                value: Expression = rows.reference(names.index(field.name))
+            else:
+                null = Constant(NULL, None)
+                value = constants.get(field.name) or adapted(null, field.data_type)
+            columns.append((field.name, value))
+        return project(rows, columns)
+
+    def _no_column(self, name: str, node: Insert, known: Sequence[str]) -> SqlError:
+        return self._text.error(
+            f"the table {node.path[-1]!r} has no column {name!r}",
+            node.position,
+            nearest(name, known),
+        )

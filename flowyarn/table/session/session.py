@@ -1,0 +1,231 @@
+"""A session of SQL: its names and options, and how its queries become jobs."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+from flowyarn.config import options
+from flowyarn.datastream import StreamExecutionEnvironment
+from flowyarn.datastream.transformations import walk
+from flowyarn.records.data_types import DataTypes
+from flowyarn.system.read_only import read_only_scope
+from flowyarn.table import connectors
+from flowyarn.table.binder.builder import project
+from flowyarn.table.binder.expression_binder import adapted
+from flowyarn.table.binder.query_binder import QueryBinder
+from flowyarn.table.binder.tables import table_relation
+from flowyarn.table.catalog_backend import ChangeableTables
+from flowyarn.table.catalog_store import CatalogStore
+from flowyarn.table.explain_detail import ExplainDetail
+from flowyarn.table.expression import Expression, named_functions, with_users_operators
+from flowyarn.table.functions.external_conversion import as_local, replaced
+from flowyarn.table.functions.type_inference import without_names
+from flowyarn.table.plan.relations import Relation
+from flowyarn.table.runtime.evaluation.calculation import time_zone
+from flowyarn.table.schema import Schema
+from flowyarn.table.session.catalogs import Catalogs, View
+from flowyarn.table.session.sink_planning import Insertion, write, written
+from flowyarn.table.sql.balanced_trees import too_deep
+from flowyarn.table.sql.nodes import Query
+from flowyarn.table.sql.tokens import SqlText
+from flowyarn.table.sql.unparse import quoted
+from flowyarn.table.string_expressions import with_method_calls
+from flowyarn.table.table_config import TableConfig
+from flowyarn.table.table_descriptor import TableDescriptor
+from flowyarn.table.table_result import TableResult
+from flowyarn.table.translation import Translation, constant_rows
+
+if TYPE_CHECKING:
+    from flowyarn.datastream.executor import Pipeline
+
+
+class Session:
+    """What the tables, queries and statements of a program share.
+
+    Args:
+        env: the streams' environment, which runs the jobs.
+
+    Attributes:
+        env: the same.
+        catalogs: tables, views and functions by name.
+        config: the options.
+        pending: what the next `TableEnvironment.execute` writes.
+    """
+
+    def __init__(self, env: StreamExecutionEnvironment) -> None:
+        self.env = env
+        self.catalogs = Catalogs(store=CatalogStore(env.get_configuration()))
+        self.config = TableConfig(env.get_configuration())
+        self.pending: list[Insertion] = []
+        self._uids: Counter[str] = Counter()
+
+    def add_table(
+        self,
+        path: Sequence[str],
+        descriptor: TableDescriptor,
+        text: SqlText,
+        owner: ChangeableTables | None = None,
+        *,
+        replaces: bool = False,
+    ) -> None:
+        """Give a table a name, in this session, or where `owner` has it.
+
+        Raises:
+            SqlError: there is no such connector, or an option or column of it is wrong.
+        """
+        if owner is None or owner.connector != descriptor.connector:
+            connectors.check(descriptor)
+            # Raises an error if the table's options are wrong.
+            table_relation(path[-1], descriptor, self.catalogs, text)
+        if owner is None:
+            self.catalogs.put(path, descriptor, replaces=replaces)
+            return
+        _, database, name = self.catalogs.path(path)
+        (owner.alter if replaces else owner.create)(database, name, descriptor)
+
+    # ------------------------------------------------------------------------------- queries
+
+    def bound(self, query: Query, text: SqlText) -> Relation:
+        """The relation that a query of SQL means.
+
+        Raises:
+            SqlError: it is wrong; names line and column of the text.
+        """
+        settings = self.config.settings
+        zone = time_zone(settings.zone)
+        self.catalogs.settled(zone, settings.batch)
+        try:
+            return QueryBinder(text, self.catalogs, zone, batch=settings.batch).query(query)
+        except RecursionError:
+            raise too_deep() from None
+
+    def bound_expressions(self, query: Query, expressions: Sequence[Expression]) -> Relation:
+        """The relation that a query of the Table API means, which has these expressions."""
+        self.catalogs.functions.update(named_functions(expressions))
+        functions = self.catalogs.functions
+        try:
+            query = with_users_operators(with_method_calls(query, functions), functions)
+        except RecursionError:
+            raise too_deep() from None
+        return self.bound(query, SqlText(""))
+
+    def name_of(self, relation: Relation) -> str:
+        """A name that SQL can use for a query; the same each time."""
+        for path, entry in self.catalogs.entries.items():
+            if isinstance(entry, View) and entry.relation is relation:
+                return quoted(*path)
+        name = f"UnnamedTable${len(self.catalogs.entries)}"
+        self.catalogs.put([name], View(relation), replaces=True)
+        return name
+
+    # ---------------------------------------------------------------------------------- jobs
+
+    def translation(self) -> Translation:
+        """What makes streams of relations, in the job that the program is writing now."""
+        return Translation(self.env, self.config.settings, self._uids)
+
+    @contextmanager
+    def own_job(self) -> Iterator[None]:
+        """A job of its own: what the program has said of other streams waits for `execute()`."""
+        others, self.env._steps = self.env._steps, []
+        uids, self._uids = self._uids, Counter()
+        own: list[Any] = self.env._steps
+        reached: set[int] = set()
+        submit = self.env._pipeline
+
+        def remember(job_name: str | None) -> Pipeline:
+            reached.update(step.id for step in walk(list(own)))
+            return submit(job_name)
+
+        self.env._pipeline = remember  # type: ignore[method-assign]
+        configuration = self.env.get_configuration()
+        usual = configuration.get_string("parallelism.default", None)
+        parallelism = configuration.get(options.TABLE_PARALLELISM)
+        if parallelism > 0:
+            configuration.set_string("parallelism.default", str(parallelism))
+        try:
+            yield
+        finally:
+            if usual is not None:
+                configuration.set_string("parallelism.default", usual)
+            elif parallelism > 0:
+                configuration.remove_config("parallelism.default")
+            del self.env._pipeline
+            self._uids = uids
+            self.env._steps = [step for step in others if step.id not in reached]
+
+    def collect(self, relation: Relation) -> TableResult:
+        """Start a query, and give its rows."""
+        shown = _as_clocks_show(relation)
+        constant = constant_rows(shown, self.config.settings)
+        width = self.config.get_configuration().get(options.TABLE_COLUMN_WIDTH)
+        if constant is not None:
+            return TableResult(relation.fields, constant, width=width)
+        with self.own_job():
+            stream = self.translation().rows(shown, in_one_place=True)
+            rows = stream.execute_and_collect("collect")
+        rows.converted(without_names(DataTypes.ROW(relation.fields)))
+        client = rows.get_job_client()
+        with_kinds = not self.config.settings.batch
+        return TableResult(relation.fields, rows, client, with_kinds, width)
+
+    def insert(self, insertions: Sequence[Insertion], job_name: str = "") -> TableResult:
+        """Start a job that writes tables."""
+        tables = [".".join(self.catalogs.path((insertion.name,))) for insertion in insertions]
+        name = job_name or self.config.get("pipeline.name", "") or f"insert-into_{','.join(tables)}"
+        with self.own_job():
+            write(self.translation(), insertions)
+            client = self.env.execute_async(name)
+        result = TableResult(job_client=client)
+        if self.config.get_configuration().get(options.TABLE_DML_SYNC):
+            result.wait()
+        return result
+
+    # ---------------------------------------------------------------------------------- plans
+
+    @read_only_scope()
+    def explain_insertions(
+        self, insertions: Sequence[Insertion], details: Sequence[ExplainDetail] = ()
+    ) -> str:
+        """How tables would be written."""
+        rows = [written(self.config.settings, insertion).rows for insertion in insertions]
+        return self.explain(rows, details)
+
+    @read_only_scope()
+    def explain(self, relations: Sequence[Relation], details: Sequence[ExplainDetail] = ()) -> str:
+        """How queries would be carried out."""
+        changes = ExplainDetail.CHANGELOG_MODE in details
+        plans = ["\n".join(relation.explained(changes=changes)) for relation in relations]
+        text = "== Optimized Execution Plan ==\n" + "\n\n".join(plans) + "\n"
+        if ExplainDetail.PLAN_ADVICE in details:
+            text += "\nNo available advice...\n"
+        if ExplainDetail.ESTIMATED_COST in details:
+            text += "\nNo costs are estimated: a query has one plan.\n"
+        if ExplainDetail.JSON_EXECUTION_PLAN in details:
+            text += f"\n== Physical Execution Plan ==\n{self._json_plan(relations)}\n"
+        return text
+
+    def _json_plan(self, relations: Sequence[Relation]) -> str:
+        """The steps of the streams that carry queries out, as `env.get_execution_plan()`."""
+        with self.own_job():
+            for relation in relations:
+                nowhere = TableDescriptor("blackhole", Schema.new_builder().build())
+                connectors.write(self.translation().rows(relation), nowhere, "nowhere")
+            plan: str = self.env.get_execution_plan()
+            self.env._steps.clear()
+        return plan
+
+
+def _as_clocks_show(relation: Relation) -> Relation:
+    """Rows whose points in time are as clocks of the session show them."""
+    columns = zip(relation.names, relation.references(), strict=True)
+    return project(
+        relation,
+        [
+            (name, adapted(reference, replaced(reference.data_type, as_local)))
+            for name, reference in columns
+        ],
+    )

@@ -1,0 +1,53 @@
+"""SHOW CREATE TABLE: the statement that makes a table."""
+
+from __future__ import annotations
+
+from flowyarn.table.sql.nodes import Column, Watermark
+from flowyarn.table.sql.unparse import quoted, text, written
+from flowyarn.table.table_descriptor import TableDescriptor
+
+
+def expression_text(part: Column | Watermark) -> str:
+    """The expression of a computed column or a watermark, as it was written."""
+    assert part.expression is not None, "it has one"
+    return part.text or written(part.expression)
+
+
+def definition(path: tuple[str, str, str], table: TableDescriptor) -> str:
+    """CREATE TABLE with all that the table's description says."""
+    schema = table.schema
+    lines = list(map(_column, schema.columns))
+    if schema.watermark is not None:
+        column = quoted(*schema.watermark.column.split("."))
+        lines.append(f"WATERMARK FOR {column} AS {expression_text(schema.watermark)}")
+    if schema.primary_key:
+        lines.append(f"PRIMARY KEY {_names(schema.primary_key)} NOT ENFORCED")
+    parts = [f"CREATE TABLE {quoted(*path)} {_block(lines)}"]
+    if table.comment:
+        parts.append(f"COMMENT {text(table.comment)}")
+    if table.partition_keys:
+        parts.append(f"PARTITIONED BY {_names(table.partition_keys)}")
+    options = [f"{text(key)} = {text(value)}" for key, value in table.get_options().items()]
+    return "\n".join([*parts, f"WITH {_block(options)}"])
+
+
+def _column(column: Column) -> str:
+    parts = [quoted(column.name)]
+    if column.expression is not None:
+        parts.append(f"AS {expression_text(column)}")
+    else:
+        parts.append(str(column.data_type))
+    if column.metadata is not None:
+        parts.append(f"METADATA FROM {text(column.metadata)}{' VIRTUAL' * column.virtual}")
+    if column.comment:
+        parts.append(f"COMMENT {text(column.comment)}")
+    return " ".join(parts)
+
+
+def _names(names: tuple[str, ...]) -> str:
+    return f"({', '.join(map(quoted, names))})"
+
+
+def _block(lines: list[str]) -> str:
+    inner = ",\n".join([f"  {line}" for line in lines])
+    return f"(\n{inner}\n)"

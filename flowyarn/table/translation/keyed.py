@@ -1,0 +1,254 @@
+"""Relations that look at the rows of a key together."""
+
+from __future__ import annotations
+
+import datetime
+from dataclasses import replace
+from typing import Any, Final
+
+from flowyarn.cep import CEP
+from flowyarn.common.typeinfo import Types
+from flowyarn.datastream import DataStream
+from flowyarn.datastream import operator_specs as specs
+from flowyarn.datastream.transformations import is_bounded
+from flowyarn.errors import SqlError
+from flowyarn.records.data_types import DataTypes
+from flowyarn.table.binder.builder import identity
+from flowyarn.table.plan.aggregates import Aggregate, GroupAggregate, WindowAggregate
+from flowyarn.table.plan.expressions import Apply, Constant, Expression, conjunction
+from flowyarn.table.plan.ordering import Latest, Match, OverAggregate, Rank, Sort, Upserts
+from flowyarn.table.plan.relations import PROCTIME, ROWTIME
+from flowyarn.table.plan.row_windows import RowWindowAggregate
+from flowyarn.table.plan.traits import Needs
+from flowyarn.table.plan.windows import Windows
+from flowyarn.table.runtime.evaluation.types import record_type
+from flowyarn.table.runtime.operators.aggregation import GroupAggregation
+from flowyarn.table.runtime.operators.match_recognize import InOrder, Matches, pattern_of
+from flowyarn.table.runtime.operators.over import OverAggregation, OverFrames
+from flowyarn.table.runtime.operators.rank import LatestRow, Ranking, RowsAtEnd, TimeSort
+from flowyarn.table.runtime.operators.row_windows import RowWindowAggregation
+from flowyarn.table.runtime.operators.upserts import RowsOfKey
+from flowyarn.table.runtime.operators.windows import TumblingAggregation, aggregation
+from flowyarn.table.runtime.vectorized.local_aggregate import Combination, may_combine
+from flowyarn.table.translation.core import Translation, one_key, translate
+
+#: In BATCH mode, up to this many first rows are kept sorted while the input arrives.
+_PLACES_MAX: Final = 1_000
+_ROW_NUMBER: Final = Aggregate("COUNT", (), DataTypes.BIGINT(False))
+
+
+# ---------------------------------------------------------------------------------- aggregates
+
+
+@translate.register
+def _(relation: WindowAggregate, translation: Translation, needs: Needs) -> DataStream:
+    windows, changes = relation.windows, translation.changes(relation)
+    zone = translation.window_zone(relation.window)
+    stream = translation.stream(relation.input)
+    if relation.in_event_time and windows is not None and zone in (None, "UTC"):
+        stream = _combined(relation, translation, stream, windows, relation.time)
+    arguments = relation.keys, relation.aggregates, relation.time, zone, changes
+    function: Any
+    if relation.in_event_time and windows and windows.kind == "TUMBLE" and not changes.at_end:
+        function = TumblingAggregation(windows, *arguments)
+    else:
+        function = aggregation(windows, relation.in_event_time, *arguments)
+    return translation.keyed(relation, stream, relation.keys, function)
+
+
+@translate.register
+def _(relation: RowWindowAggregate, translation: Translation, needs: Needs) -> DataStream:
+    if translation.updates(relation.input):
+        raise SqlError("windows of rows are not supported where rows may change")
+    time = None if relation.as_they_come else relation.time
+    if time is not None and not translation.settings.batch:
+        raise SqlError(
+            "in a stream, rows are counted as they come",
+            hint='a window of rows goes on(...) a column that is PROCTIME(), or col("p").proctime',
+        )
+    function = RowWindowAggregation(
+        relation.windows,
+        relation.keys,
+        relation.aggregates,
+        time,
+        translation.changes(relation),
+    )
+    stream = translation.stream(relation.input)
+    return translation.keyed(relation, stream, relation.keys, function)
+
+
+@translate.register
+def _(relation: GroupAggregate, translation: Translation, needs: Needs) -> DataStream:
+    changes = translation.changes(relation, needs, range(len(relation.keys)))
+    settings = translation.settings
+    if not settings.batch:
+        changes = replace(changes, ttl_ms=translation.ttl_ms(relation.input))
+    function = GroupAggregation(relation.keys, relation.aggregates, changes)
+    stream = translation.stream(relation.input)
+    if settings.batch or settings.combines:
+        stream = _combined(relation, translation, stream)
+    if settings.batch and not relation.keys:
+        # An aggregate without GROUP BY has a result even if there are no rows, so one empty record
+        # is added.
+        nothing = translation.env.from_collection([None], Types.PICKLED_BYTE_ARRAY())
+        stream = stream.union(nothing)
+    # User functions may change their arguments, so they get records one by one.
+    by_batch = settings.combines and not settings.batch and function.only_reads
+    return translation.keyed(relation, stream, relation.keys, function, by_batch)
+
+
+def _combined(
+    relation: GroupAggregate | WindowAggregate,
+    translation: Translation,
+    stream: DataStream,
+    windows: Windows | None = None,
+    time: int | None = None,
+) -> DataStream:
+    """The records, of which those of a key may be one already where they come as columns."""
+    types = relation.input.types
+    if translation.updates(relation.input) or not may_combine(
+        types, relation.keys, relation.aggregates, windows
+    ):
+        return stream
+    combination = Combination(
+        record_type(types), len(relation.keys), relation.aggregates, windows, time
+    )
+    spec = specs.CombineSpec(combination=combination)
+    return translation.in_place(stream, lambda way: way._operator("LocalAggregate", spec))
+
+
+# --------------------------------------------------------------------------------------- order
+
+
+@translate.register
+def _(relation: Rank, translation: Translation, needs: Needs) -> DataStream:
+    batch, place = translation.settings.batch, len(relation.input.fields)
+    if relation.by_time and not batch:
+        return _ranked_by_time(relation, translation)
+    changes = translation.changes(relation, needs, (*relation.keys, place))
+    stream = translation.stream(relation.input)
+    if batch and (relation.last is None or relation.last > _PLACES_MAX):
+        everything = RowsAtEnd(
+            relation.order,
+            changes,
+            relation.first,
+            relation.last,
+            relation.numbered,
+            relation.latest_first,
+        )
+        return translation.keyed(relation, stream, relation.keys, everything)
+    window_end = zone = None
+    if relation.windowed and not batch:
+        window = relation.input.window
+        assert window is not None, "it is in the keys"
+        window_end, zone = window.end, translation.window_zone(window)
+    function = Ranking(
+        relation.order,
+        relation.first,
+        relation.last,
+        relation.numbered,
+        relation.latest_first,
+        window_end,
+        changes,
+        zone,
+    )
+    return translation.keyed(relation, stream, relation.keys, function)
+
+
+def _ranked_by_time(relation: Rank, translation: Translation) -> DataStream:
+    """Rows are counted as time goes on, and those that count are passed on."""
+    given, time = relation.input, relation.order[0].column
+    function = OverAggregation(
+        (_ROW_NUMBER,),
+        time,
+        given.times[time] == ROWTIME,
+        "ROWS",
+        None,
+        translation.changes(relation),
+    )
+    stream = translation.keyed(relation, translation.stream(given), relation.keys, function)
+    if (relation.first, relation.last) == (1, None):
+        return stream
+    counted = replace(relation, first=1, last=None, numbered=True)
+    place = counted.reference(len(given.fields))
+    bounds: list[Expression] = [_compared(">=", place, relation.first)]
+    if relation.last is not None:
+        bounds.append(_compared("<=", place, relation.last))
+    return translation.calc(counted, stream, conjunction(bounds), identity(relation))
+
+
+def _compared(sign: str, value: Expression, number: int) -> Expression:
+    constant = Constant(DataTypes.BIGINT(False), number)
+    return Apply(DataTypes.BOOLEAN(False), sign, (value, constant))
+
+
+@translate.register
+def _(relation: Sort, translation: Translation, needs: Needs) -> DataStream:
+    stream, changes = translation.stream(relation.input), translation.changes(relation)
+    first = relation.order[0]
+    time = None if first.descending or changes.given else relation.input.times.get(first.column)
+    if time == PROCTIME:
+        return stream  # rows arrive in the order of processing time already
+    if time == ROWTIME and not translation.settings.batch:
+        return translation.keyed(relation, stream, (), TimeSort(relation.order, changes))
+    if not is_bounded([stream._transformation]):
+        raise SqlError(
+            "a stream without an end can only be sorted by its event time, ascending",
+            hint="add LIMIT to have the first rows",
+        )
+    if changes.given:
+        changes = replace(changes, at_end=True, made=False)
+        ranking = Ranking(relation.order, 1, None, False, False, None, changes)
+        return translation.keyed(relation, stream, (), ranking)
+    return translation.keyed(relation, stream, (), RowsAtEnd(relation.order, changes))
+
+
+@translate.register
+def _(relation: Latest, translation: Translation, needs: Needs) -> DataStream:
+    function = LatestRow(translation.changes(relation))
+    stream = translation.stream(relation.input)
+    return translation.keyed(relation, stream, relation.keys, function)
+
+
+@translate.register
+def _(relation: Upserts, translation: Translation, needs: Needs) -> DataStream:
+    function = RowsOfKey(translation.changes(relation, needs, relation.keys))
+    stream = translation.stream(relation.input)
+    return translation.keyed(relation, stream, relation.keys, function)
+
+
+@translate.register
+def _(relation: OverAggregate, translation: Translation, needs: Needs) -> DataStream:
+    stream, changes = translation.stream(relation.input), translation.changes(relation)
+    if translation.settings.batch:
+        frames = OverFrames(relation.order, relation.aggregates, relation.frame, changes)
+        return translation.keyed(relation, stream, relation.keys, frames)
+    if relation.obstacle is not None:
+        raise relation.obstacle
+    if relation.input.is_updating:
+        raise SqlError("aggregates with OVER are not supported where rows may change")
+    time, frame = relation.order[0].column, relation.frame
+    limit = None if frame.first is None else -frame.first
+    if isinstance(limit, datetime.timedelta):
+        limit = round(limit.total_seconds() * 1000)
+    in_event_time = relation.input.times[time] == ROWTIME
+    function = OverAggregation(relation.aggregates, time, in_event_time, frame.unit, limit, changes)
+    return translation.keyed(relation, stream, relation.keys, function)
+
+
+@translate.register
+def _(relation: Match, translation: Translation, needs: Needs) -> DataStream:
+    zone, time = translation.settings.zone, relation.order[0].column
+    in_event_time = relation.input.times[time] == ROWTIME
+    columns = identity(relation.input)
+    stream = translation.stream(relation.input)
+    # Patterns are ordered by the timestamps of records, so the column becomes the timestamp.
+    if in_event_time:
+        stream = translation.calc(relation.input, stream, None, columns, time)
+    keyed = stream.key_by(*relation.keys) if relation.keys else stream.key_by(one_key)
+    comparator = InOrder(relation.order[1:]).compare if len(relation.order) > 1 else None
+    pattern_stream = CEP.pattern(keyed, pattern_of(relation, zone), comparator)
+    if not in_event_time:
+        pattern_stream = pattern_stream.in_processing_time()
+    matches = pattern_stream.process(Matches(relation, zone))
+    return translation.with_state(matches, relation, in_one_place=not relation.keys)

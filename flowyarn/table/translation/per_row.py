@@ -1,0 +1,138 @@
+"""Relations that look at one row at a time."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from flowyarn.datastream import DataStream
+from flowyarn.datastream import operator_specs as specs
+from flowyarn.datastream.async_data_stream import AsyncDataStream
+from flowyarn.datastream.output_types import OutputType
+from flowyarn.errors import SqlError
+from flowyarn.table import connectors
+from flowyarn.table.binder.builder import identity, is_volatile
+from flowyarn.table.plan.expressions import Constant
+from flowyarn.table.plan.joins import LookupJoin
+from flowyarn.table.plan.relations import Calc, Correlate, StateTtl, Union
+from flowyarn.table.plan.traits import Needs
+from flowyarn.table.plan.windows import AssignWindows
+from flowyarn.table.runtime.evaluation.types import record_type
+from flowyarn.table.runtime.operators.changelog import INSERT
+from flowyarn.table.runtime.operators.correlate import Correlation
+from flowyarn.table.runtime.operators.join import Matching
+from flowyarn.table.runtime.operators.lookup import LookupFunction
+from flowyarn.table.runtime.operators.windows import SessionRows, WindowAssignment
+from flowyarn.table.translation.calc import computed
+from flowyarn.table.translation.core import KIND, Translation, described, translate
+
+#: The number of rows that may wait for lookups at the same time.
+_LOOKUPS_MAX: Final = 1_000
+
+
+@translate.register
+def _(relation: Calc, translation: Translation, needs: Needs) -> DataStream:
+    return described(computed(translation, relation, needs), relation)
+
+
+@translate.register
+def _(relation: StateTtl, translation: Translation, needs: Needs) -> DataStream:
+    return translation.stream(relation.input, needs)
+
+
+@translate.register
+def _(relation: Union, translation: Translation, needs: Needs) -> DataStream:
+    streams = []
+    for part in relation.parts:
+        stream = translation.stream(part, needs)
+        if translation.updates(relation) and not translation.updates(part):
+            columns = [*identity(part), ("$kind", Constant(KIND, INSERT))]
+            stream = translation.calc(part, stream, None, columns)
+        streams.append(stream)
+    return streams[0].union(*streams[1:])
+
+
+@translate.register
+def _(relation: Correlate, translation: Translation, needs: Needs) -> DataStream:
+    # If the function gives no row for an updated input row, the rows for its old version must be
+    # deleted.
+    function = Correlation(
+        relation.function,
+        relation.arguments,
+        len(relation.added),
+        relation.outer,
+        translation.settings.zone,
+        translation.changes(relation),
+    )
+    varies = not relation.function.is_deterministic() or any(map(is_volatile, relation.arguments))
+    if varies and translation.updates(relation):
+        return translation.remembered(relation, function)
+    spec = specs.FlatMapSpec(function=function)
+    stream = translation.in_place(
+        translation.stream(relation.input), lambda way: way._operator("Correlate", spec)
+    )
+    return described(stream, relation)
+
+
+@translate.register
+def _(relation: AssignWindows, translation: Translation, needs: Needs) -> DataStream:
+    if relation.windows.kind == "SESSION":
+        return _with_sessions(relation, translation)
+    kind_column = [KIND] if translation.updates(relation) else []
+    assignment = WindowAssignment(
+        relation.windows,
+        relation.time,
+        translation.window_zone(relation.window),
+        len(relation.input.fields),
+        record_type([*relation.types, *kind_column]),
+    )
+    # From here on, the event time of a row is the last moment of its window.
+    spec = specs.CalcSpec(calculation=assignment, time_field=len(relation.fields) - 1)
+    output = OutputType(assignment.output_type, False)
+    stream = translation.in_place(
+        translation.stream(relation.input),
+        lambda way: way._operator("WindowTableFunction", spec, output),
+    )
+    return described(stream, relation)
+
+
+def _with_sessions(relation: AssignWindows, translation: Translation) -> DataStream:
+    """Rows wait for the end of their session, which nobody knows before."""
+    if relation.is_updating:
+        raise SqlError(
+            "sessions of rows that may change are only counted, each as a whole",
+            hint="GROUP BY the columns of PARTITION BY, window_start and window_end",
+        )
+    window = relation.window
+    function = SessionRows(
+        relation.windows.size_ms,
+        window.in_event_time,
+        relation.keys,
+        (),
+        relation.time,
+        translation.window_zone(window),
+        translation.changes(relation),
+    )
+    stream = translation.stream(relation.input)
+    return translation.keyed(relation, stream, relation.keys, function)
+
+
+@translate.register
+def _(relation: LookupJoin, translation: Translation, needs: Needs) -> DataStream:
+    widths = len(relation.input.fields), len(relation.table.fields)
+    zone = translation.settings.zone
+    function = LookupFunction(
+        connectors.lookup(relation.table.table, [name for _, name in relation.keys]),
+        tuple([value for value, _ in relation.keys]),
+        relation.kind == "LEFT",
+        Matching(widths, relation.condition, zone),
+        zone,
+        relation.retry or (0, 0),
+    )
+    stream = translation.in_place(
+        translation.stream(relation.input, needs),
+        # Rows that wait for a lookup are state.
+        lambda way: translation.with_state(
+            AsyncDataStream.ordered_wait(way, function, 0, _LOOKUPS_MAX), relation
+        ),
+    )
+    return described(stream, relation)

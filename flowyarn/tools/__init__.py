@@ -1,0 +1,1 @@
+"""The implementation of `flow apply`, `flow sql`, `flow debug` and `flow rehearse`."""

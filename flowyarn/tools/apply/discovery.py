@@ -1,0 +1,96 @@
+"""The jobs of a folder on a cluster: which there are, and how a job is known as one of them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING
+
+from msgspec.structs import asdict
+
+from flowyarn.client.latest_checkpoint import kept_state
+from flowyarn.client.rest_client import RestClient
+from flowyarn.common.configuration import Configuration
+from flowyarn.common.job_status import JobStatus
+from flowyarn.config import options
+from flowyarn.errors import ClusterError
+from flowyarn.tools.apply.manifest import JobSpec
+from flowyarn.tools.apply.plan import Change, Found
+from flowyarn.tools.apply.versions import Version
+from flowyarn_engine.graph.job_file import APPLIED
+
+if TYPE_CHECKING:
+    from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
+    from flowyarn_engine.graph.job_graph_pb2 import JobGraph
+
+
+def found_jobs(rest: RestClient, folder_name: str) -> Iterator[Found]:
+    """The folder's jobs that a cluster knows, also ended ones.
+
+    Args:
+        rest: the cluster.
+        folder_name: the folder's; its jobs are known by it.
+    """
+    for job in rest.get("/jobs/overview")["jobs"]:
+        applied = job.get("applied")
+        if not applied or applied["folder"] != folder_name:
+            continue
+        status, kept = JobStatus(job["state"]), None
+        if status.is_terminal_state():
+            checkpoints = rest.get(f"/jobs/{job['jid']}/checkpoints")
+            kept = kept_state(status, checkpoints["latest"])
+            if status is not JobStatus.FINISHED and not checkpoints["counts"]["completed"]:
+                # The job has never come up, so all is still where it began.
+                kept = kept or applied.get("begins_from")
+        version = Version(**applied["version"])
+        yield Found(applied["name"], job["jid"], version, status, job["start-time"], kept)
+
+
+def recorded_jobs(session: YarnCluster, manifest: str, specs: Iterable[JobSpec]) -> Iterator[Found]:
+    """Yield the last job that other YARN applications have run for each of these entries.
+
+    Raises:
+        ClusterError: If an entry's job is still running in another application.
+    """
+    from flowyarn.hadoop.job_records import JobRecords, current, latest_state
+
+    records = JobRecords(session.base)
+    for spec in specs:
+        history = current(records.read(entry=f"{manifest}/{spec.name}"))
+        if not history or history[-1].application_id == session.application_id:
+            continue
+        record = history[-1]
+        is_lost = not record.status
+        if is_lost and not session.resource_manager.has_ended(record.application_id):
+            raise ClusterError(
+                f"{spec.name} is already running in {record.application_id}",
+                detail=f"job {record.job_id} belongs to a manifest named {manifest!r} too",
+                hint=f"pass -yid {record.application_id}, or give each deployment its own `name`",
+            )
+        state = latest_state(record)
+        is_ignored = Configuration(spec.configuration).get(options.LOST_JOB) == "ignore"
+        if not is_lost or (state and not is_ignored):
+            version = Version(**json.loads(record.applied)["version"])
+            status = JobStatus[record.status or "FAILED"]
+            started_ms = record.started_ms
+            yield Found(
+                spec.name, record.job_id, version, status, started_ms, state or None, is_lost
+            )
+
+
+def mark(graph: JobGraph, folder_name: str, spec: JobSpec, version: Version) -> None:
+    """Have a job known by its entry, and by its version."""
+    said = {"folder": folder_name, "name": spec.name, "version": asdict(version)}
+    graph.configuration[APPLIED] = json.dumps(said)
+
+
+def describe(changes: list[Change]) -> list[str]:
+    """The plan, a line a job."""
+    rows = [("JOB", "ACTION", "WHY")]
+    for change in changes:
+        why = change.why
+        if change.begins_from:
+            why += f", from {change.begins_from}"
+        rows.append((change.name, change.action.value, why))
+    widths = [max(len(row[column]) for row in rows) for column in (0, 1)]
+    return [f"{name:{widths[0]}}  {action:{widths[1]}}  {why}" for name, action, why in rows]

@@ -1,0 +1,96 @@
+"""Where the failed calls of the job are that a command line names, and its program."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from flowyarn.errors import ClusterError, UsageError
+from flowyarn.system.standard_streams import say
+from flowyarn.tools.options import ClusterOptions, YarnOptions
+
+
+def is_path(job: str) -> bool:
+    """Whether a job is named by the folder of its checkpoints; a name may have a slash, too."""
+    return "://" in job or ("/" in job and Path(job).is_dir())
+
+
+def names_cluster(cluster: ClusterOptions, yarn: YarnOptions) -> bool:
+    """Whether a command line names a cluster."""
+    return bool(cluster.jobmanager or cluster.target or yarn.application_id)
+
+
+def folder_of(job: str | None, cluster: ClusterOptions, yarn: YarnOptions, temporary: Path) -> Path:
+    """Copy a job's failed calls, dead-letter records and program into `temporary`.
+
+    Args:
+        job: Its ID or name, or a directory of its checkpoints or dead-letter records. By default,
+            the job that failed last.
+
+    Returns:
+        The directory of the copy.
+
+    Raises:
+        FlowyarnError: If there is no such job.
+    """
+    from flowyarn_engine.entrypoint.job_state import namesakes_with_dead_letters
+
+    folder = _fetch(job, cluster, yarn, temporary)
+    for path in namesakes_with_dead_letters(folder):
+        say(f"note: another job of this name has dead-letter records too: {path}")
+    return folder
+
+
+def _fetch(job: str | None, cluster: ClusterOptions, yarn: YarnOptions, temporary: Path) -> Path:
+    from flowyarn.client.failed_calls import find_local, unpack
+    from flowyarn_engine.entrypoint.job_state import failed_calls_beside, local_failed_calls
+
+    if job is not None and is_path(job):
+        return unpack(failed_calls_beside(job), temporary / "job")
+    folder = None if names_cluster(cluster, yarn) else find_local(job)
+    if folder is not None and (archive := local_failed_calls(folder.name)) is not None:
+        return unpack(archive, temporary / "job")
+    if job is None:
+        raise UsageError(
+            "no function has failed on this machine",
+            hint="name the job: flow debug JOB; `flow list -a` shows those of a cluster",
+        )
+    return _bring(job, cluster, yarn, temporary / "job")
+
+
+def _bring(job: str, cluster: ClusterOptions, yarn: YarnOptions, folder: Path) -> Path:
+    """Copy a job's failed calls and program into a directory, from its cluster or from storage.
+
+    Raises:
+        FlowyarnError: If neither has them.
+    """
+    from flowyarn.client.failed_calls import fetch, unpack
+    from flowyarn.tools.targets import LOCAL, cluster_client, find_target
+
+    try:
+        return fetch(cluster_client(cluster, yarn), job, folder)
+    except (ClusterError, UsageError) as error:
+        if (archive := _from_storage(job, cluster)) is not None:
+            return unpack(archive, folder)
+        is_local = not names_cluster(cluster, yarn) and find_target(cluster, yarn).name == LOCAL
+        if isinstance(error, ClusterError) and is_local:
+            raise ClusterError(
+                f"no job {job} has failed on this machine, and no cluster is named",
+                hint="name its cluster with -m host:port, or the directory of its checkpoints or "
+                "of its dead-letter records",
+            ) from error
+        raise
+
+
+def _from_storage(job: str, cluster: ClusterOptions) -> bytes | None:
+    """Return what a job has left on HDFS or in a dead-letter directory, as a zip archive."""
+    from flowyarn.common.configuration import Configuration
+    from flowyarn.deployment.yarn.yarn_cluster import failed_calls_of_ended, staging_folder
+    from flowyarn.tools.targets import find_target
+    from flowyarn_engine.entrypoint.job_state import search_dead_letters
+
+    values = find_target(replace(cluster, target="local", jobmanager=None)).configuration
+    if (archive := failed_calls_of_ended(values, job)) is not None:
+        return archive
+    on_hdfs = [f"{base}/dead-letters"] if (base := staging_folder(values)) else []
+    return search_dead_letters(job, Configuration(values), on_hdfs)

@@ -1,0 +1,98 @@
+"""A failed call in front of somebody: it is made again, and pdb opens where it fails."""
+
+from __future__ import annotations
+
+import os
+import sys
+import traceback
+from pdb import Pdb
+from types import FrameType, TracebackType
+from typing import Any, Final
+
+from flowyarn.errors import FlowyarnError
+from flowyarn.records.literals import plain
+from flowyarn.system.text import printable, short
+from flowyarn.testing.failed_call_replay import CallAgain
+from flowyarn.tools.debug.single_record import OwnRecord
+from flowyarn_engine.taskmanager.failures.error_report import (
+    is_ours,
+    is_users,
+    user_traceback,
+    users_call,
+)
+
+#: The environment variable with the port where an editor is waited for, in place of pdb.
+LISTEN_VARIABLE: Final = "FLOWYARN_DEBUG_LISTEN"
+
+
+class _AtUsersLine(Pdb):
+    """pdb that begins in the user's own innermost function, not in the library below it."""
+
+    def setup(self, f: FrameType | None, tb: TracebackType | None) -> None:
+        """As pdb does, then go up to the user's frame."""
+        super().setup(f, tb)
+        users = [number for number, (frame, _) in enumerate(self.stack) if is_users(frame)]
+        if users:
+            self.curindex = users[-1]
+            self.curframe = self.stack[self.curindex][0]
+            self.curframe_locals = self.curframe.f_locals
+
+
+def call_and_debug(call: CallAgain | OwnRecord, debugs: bool = True) -> tuple[bool, Any]:
+    """Make a call again; where it fails, open pdb there, else print what it gives.
+
+    Args:
+        call: what to call.
+        debugs: open pdb; else the traceback is printed.
+
+    Returns:
+        Whether it went well, and what it gave, as literals.
+    """
+    try:
+        with call:
+            result = call.prepare()()
+            print(f"gives     {printable(short(result))}")
+            for name, value in call.state().items():
+                print(f"  state     {name} = {printable(short(value))}")
+            return True, plain(result)
+    except Exception as error:  # usually the error of the user's function that is being debugged
+        if isinstance(error, FlowyarnError) and users_call(error)[0] is None:
+            raise
+        if debugs:
+            _debug(error)
+        else:
+            print(printable(user_traceback(error), lines=True))
+        return False, None
+
+
+def _debug(error: Exception) -> None:
+    print(printable("".join(traceback.format_exception_only(error)).rstrip(), lines=True))
+    trace = error.__traceback__
+    while trace is not None and trace.tb_next and is_ours(trace.tb_frame.f_code.co_filename):
+        trace = trace.tb_next
+    sys.stdout.flush()
+    if port := os.environ.get(LISTEN_VARIABLE):
+        _wait_for_editor(int(port), error.with_traceback(trace))
+        return
+    debugger = _AtUsersLine()
+    debugger.reset()
+    debugger.interaction(None, trace)
+
+
+def _wait_for_editor(port: int, error: Exception) -> None:
+    """Let an editor open where the error was raised, once one has come.
+
+    Raises:
+        FlowyarnError: the port is taken.
+    """
+    # debugpy would warn that it cannot set breakpoints in Python's frozen modules.
+    os.environ.setdefault("PYDEVD_DISABLE_FILE_VALIDATION", "1")
+    import debugpy
+
+    try:
+        _, port = debugpy.listen(("127.0.0.1", port))
+    except RuntimeError as cause:
+        raise FlowyarnError(f"--listen: port {port} cannot be had", detail=str(cause)) from cause
+    print(f"Waiting for an editor on localhost:{port} ...", flush=True)
+    debugpy.wait_for_client()
+    debugpy.trigger_exception_handler(error, as_uncaught=False)

@@ -1,0 +1,362 @@
+"""A record of somebody's own, for a step of a job with the state that its key really has.
+
+The step runs here, alone. Of a checkpoint only the files are read that have the key's group.
+"""
+
+from __future__ import annotations
+
+import json
+from array import array
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import nullcontext, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec import Struct
+
+from flowyarn.common.time import NO_TIMESTAMP
+from flowyarn.common.typeinfo import RowTypeInfo, TupleTypeInfo, TypeInformation, Types
+from flowyarn.common.types import Row
+from flowyarn.config import options
+from flowyarn.datastream.operator_specs import (
+    AsyncWaitSpec,
+    OperatorBlob,
+    WindowJoinSpec,
+    WindowSpec,
+)
+from flowyarn.errors import FlowyarnError, InputError, ProgramError
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
+from flowyarn.records.literals import read_literals, restored
+from flowyarn.system.clock import ManualClock, SystemClock
+from flowyarn.system.cloudpickle_io import loads
+from flowyarn.system.text import printable, short
+from flowyarn.testing.harness import OperatorHarness
+from flowyarn_engine.checkpoint.metadata_pb2 import KEYED, CheckpointMetadata
+from flowyarn_engine.checkpoint.restore import Restore
+from flowyarn_engine.checkpoint.savepoint_directory import find_savepoint
+from flowyarn_engine.entrypoint.job_state import steady
+from flowyarn_engine.graph.job_graph_pb2 import JobGraph, JobVertex, OperatorDescriptor
+from flowyarn_engine.keys.groups import MAX_PARALLELISM_DEFAULT_MIN, key_group
+from flowyarn_engine.keys.validation import usable
+from flowyarn_engine.operators.functions.function_operator import key_reader
+from flowyarn_engine.state.key_state import state_of_key
+from flowyarn_engine.state.pickling import find_class_of_data
+from flowyarn_engine.state.snapshot import Piece
+from flowyarn_engine.state.timers import EVENT_TIMERS, PROCESSING_TIMERS
+from flowyarn_engine.taskmanager.failures.error_report import users_call
+from flowyarn_engine.taskmanager.snapshot.state_reader import read_state
+
+#: Options that have no meaning here: the folders are a cluster's, and a failure is to be seen.
+_NOT_HERE: Final = (options.ROCKSDB_LOCAL_DIR, options.TMP_DIRS, options.FAILED_RECORDS)
+#: How far the clock is moved to end all windows of processing time (ms).
+_CENTURY_MS: Final = 100 * 365 * 24 * 3600 * 1000
+
+
+class Given(Struct, frozen=True, kw_only=True):
+    """What `flow debug --operator` was told.
+
+    Attributes:
+        savepoint: the savepoint or checkpoint with the state, or the folder of a job's.
+        copy: the folder that a checkpoint is copied to, as far as it is needed.
+        operator: the step's uid, name or id.
+        record: as it was typed.
+        key: as it was typed; None: the program tells the record's key.
+        timestamp_ms: the record's event time; None: the first moment that is not late.
+        input_index: which input of the step it comes from.
+    """
+
+    savepoint: str
+    copy: str
+    operator: str
+    record: str
+    key: str | None = None
+    timestamp_ms: int | None = None
+    input_index: int = 0
+
+
+class OwnRecord:
+    """The step, ready to get the record. Use it as a context: that opens and closes its functions.
+
+    Args:
+        given: what it gets.
+        graph: the job, as it was deployed or as the program makes it now.
+        load_blob: gives a blob of it by its digest.
+        files: where its cached files are, by name.
+
+    Raises:
+        FlowyarnError: the job has no such step, that takes no such record, or the savepoint cannot
+            be read.
+    """
+
+    def __init__(
+        self,
+        given: Given,
+        graph: JobGraph,
+        load_blob: Callable[[str], bytes],
+        files: Mapping[str, str] = {},
+    ) -> None:
+        vertex, operator = _find(graph, given.operator)
+        self._given, self._name = given, operator.uid or operator.name
+        self._blob: OperatorBlob = loads(load_blob(operator.blob))
+        _check_takes_records(operator, self._blob, given.input_index)
+        self._record = _value("--record", given.record, self._blob.input_type(given.input_index))
+        self._keyed = bool(self._blob.keys) and self._blob.keys[given.input_index] is not None
+        self._key = self._find_key()
+        self._has_windows = isinstance(self._blob.spec, WindowSpec | WindowJoinSpec)
+        group, groups, self._pieces, self._watermark_ms = self._read(vertex, operator)
+        left_out = {option.key for option in _NOT_HERE}
+        self._harness = OperatorHarness(
+            self._blob.spec,
+            keys=self._blob.keys,
+            input_types=self._blob.input_types,
+            clock=ManualClock(SystemClock().now_ms()),
+            configuration={k: v for k, v in graph.configuration.items() if k not in left_out},
+            cached_files=files,
+            side_outputs=list(self._blob.side_output_types),
+            subtask_index=group,
+            parallelism=groups,
+            max_parallelism=groups,
+        )
+
+    def _find_key(self) -> Any:
+        """The key that is named, else the record's; None where the input has none."""
+        text, index = self._given.key, self._given.input_index
+        if not self._keyed:
+            if text is not None:
+                raise InputError(f"the input of {self._name} has no key", hint="leave --key out")
+            return None
+        try:
+            (key,) = key_reader(self._blob.keys[index])(RecordBatch.from_rows([self._record]))
+        except Exception as error:  # a key selector is the user's code, and may raise anything
+            if text is None:
+                raise InputError(
+                    f"the program finds no key in {short(self._record)}",
+                    detail=f"{type(error).__name__}: {error}",
+                    hint="give the record the field that its key is made of, or name one by --key",
+                ) from error
+        else:
+            # A shell takes the quotes of `--key '7'` away, so the record says whether it is a text.
+            if text is None or text == key:
+                return key
+        declared = self._blob.key_types[index] if self._blob.key_types else None
+        key = _value("--key", text, declared)
+        return usable(tuple(key) if type(key) is list else key)
+
+    def _read(
+        self, vertex: JobVertex, operator: OperatorDescriptor
+    ) -> tuple[int, int, list[Piece] | None, int | None]:
+        """The key's group, how many there are, what is in it, and how far event time had come."""
+        narrow = partial(self._narrow, operator.id)
+        path, told = steady(self._given.savepoint, Path(self._given.copy), narrow)
+        print(printable(f"With the state of {told}:"))
+        folder, content = find_savepoint(path)
+        group, groups = self._group(operator.id, content)
+        # Each group gets a subtask of its own here, which keeps nothing of the other groups.
+        alone = JobGraph(allow_non_restored_state=True)
+        one = alone.vertices.add(
+            id=vertex.id, parallelism=groups, max_parallelism=groups, max_parallelism_set=True
+        )
+        one.operators.add().CopyFrom(operator)
+        restore = Restore(content, folder, alone).of(one, group)
+        if restore is None:
+            print(f"  (it has nothing of {printable(self._name)}: is the step's uid another one?)")
+            return group, groups, None, None
+        is_timed = restore.HasField("watermark") and restore.watermark != MAX_WATERMARK
+        pieces = list(read_state(restore, nullcontext())[operator.id])
+        return group, groups, pieces, restore.watermark if is_timed else None
+
+    def _group(self, operator_id: str, content: CheckpointMetadata) -> tuple[int, int]:
+        """The key's group in a checkpoint, and how many there are."""
+        known = (one.max_parallelism for one in content.operators if one.id == operator_id)
+        groups = next(known, 0) or MAX_PARALLELISM_DEFAULT_MIN
+        return key_group(self._key, groups) if self._keyed else 0, groups
+
+    def _narrow(self, operator_id: str, content: CheckpointMetadata) -> None:
+        """Remove the state of other operators and groups from a checkpoint's metadata."""
+        group, _ = self._group(operator_id, content)
+        for operator in content.operators:
+            for subtask in operator.subtasks:
+                for index, one in reversed(list(enumerate(subtask.sections))):
+                    has_group = one.first_key_group <= group <= one.last_key_group
+                    if operator.id != operator_id or (one.distribution == KEYED and not has_group):
+                        del subtask.sections[index]
+
+    def __enter__(self) -> OwnRecord:
+        self._open(self._harness)
+        if self._keyed:
+            print(f"  key       {printable(short(self._key))}")
+            if not self._has_windows:
+                lines = list(self._describe_key()) or [self._describe_new_key()]
+                print(*map(printable, lines), sep="\n")
+        return self
+
+    def _open(self, harness: OperatorHarness) -> None:
+        (operator_id,) = harness.chain.operators
+        state = None if self._pieces is None else {operator_id: self._pieces}
+        harness.open(state, self._watermark_ms)
+
+    def __exit__(self, *_: object) -> None:
+        self._harness.chain.close()
+
+    def prepare(self) -> Callable[[], list[Any]]:
+        """What gives the step the record, and then what came of it."""
+        return self._call
+
+    def _call(self) -> list[Any]:
+        harness, time_ms = self._harness, self._given.timestamp_ms
+        if time_ms is None and self._watermark_ms not in (None, NO_TIMESTAMP):
+            time_ms = self._watermark_ms + 1
+        batch = RecordBatch.from_rows(
+            [self._record], None if time_ms is None else array("q", [time_ms])
+        )
+        before = len(harness.records)
+        try:
+            batch = batch.with_keys([self._key]) if self._keyed else batch
+            harness.feed_batch(batch, self._given.input_index)
+            if self._has_windows:
+                return self._of_windows()
+            if isinstance(self._blob.spec, AsyncWaitSpec):
+                harness.end()  # waits for the answer
+        except Exception as error:  # the record is anything that somebody has typed
+            if users_call(error)[0] is not None or isinstance(error, FlowyarnError):
+                raise
+            raise InputError(
+                f"{self._name} does not take the record {short(self._record)}",
+                detail=f"{type(error).__name__}: {error}",
+            ) from error
+        for tag in self._blob.side_output_types:
+            if given := harness.side_output(tag):
+                print(printable(f"side output {tag}: {short(given)}"))
+        return harness.records[before:]
+
+    def _of_windows(self) -> list[Any]:
+        """What the windows that the record went into give when they end, if no other comes.
+
+        The windows of the key's whole group end: what they give without the record is left out.
+        """
+        task = self._harness.task
+        other = self._harness.subtask(task.subtask_index, task.parallelism)
+        try:
+            self._open(other)
+            for harness in (other, self._harness):
+                harness.watermark(MAX_WATERMARK)
+                harness.advance_time(_CENTURY_MS)
+        finally:
+            other.chain.close()
+        results = self._harness.records
+        for result in other.records:
+            with suppress(ValueError):
+                results.remove(result)
+        print("When its windows end, if no other record comes, it")
+        return results
+
+    def state(self) -> dict[str, Any]:
+        """What the key has now, by the states' names; nothing of windows."""
+        backend = self._backend()
+        if backend is None:
+            return {}
+        return {one.name: one.value for one in state_of_key(backend)}
+
+    def _describe_key(self) -> Iterator[str]:
+        for name, value in self.state().items():
+            yield f"  state     {name} = {short(value)}"
+        backend = self._backend()
+        for name in (EVENT_TIMERS, PROCESSING_TIMERS) if backend is not None else ():
+            if timers := [time for time, _ in backend.timer_queue(name).of_key(self._key)]:
+                yield f"  timers    {name.rpartition('/')[2]}: {short(timers)}"
+
+    def _describe_new_key(self) -> str:
+        text = "  state     nothing: the job has none of this key"
+        if self._given.key is not None and isinstance(self._key, int | float):
+            return f"""{text} (a number; the text is --key '"{self._key}"')"""
+        return text
+
+    def _backend(self) -> Any:
+        """The keyed state of the step, at the key; None where there is none to be shown."""
+        if not self._keyed or self._has_windows:
+            return None
+        (operator,) = self._harness.chain.operators.values()
+        backend = operator.keyed_backend()  # type: ignore[attr-defined]
+        backend.key = self._key
+        return backend
+
+
+def _find(graph: JobGraph, name: str) -> tuple[JobVertex, OperatorDescriptor]:
+    """The step of that uid, name or id.
+
+    Raises:
+        ProgramError: there is none, or there are several.
+    """
+    steps = [(vertex, one) for vertex in graph.vertices for one in vertex.operators]
+    found = [step for step in steps if name in (step[1].uid, step[1].id)]
+    found = found or [step for step in steps if name == step[1].name]
+    if len(found) == 1:
+        return found[0]
+    if found:
+        raise ProgramError(
+            f"{len(found)} operators are called {name!r}",
+            detail=f"their ids, in the program's order: {', '.join(one.id for _, one in found)}",
+            hint="name one by its id, or give it a uid(...)",
+        )
+    names = ", ".join(repr(one.uid or one.name) for _, one in steps)
+    raise ProgramError(
+        f"the program has no operator {name!r}",
+        detail=f"it has {names}",
+        hint="--operator takes one of these",
+    )
+
+
+def _check_takes_records(operator: OperatorDescriptor, blob: OperatorBlob, index: int) -> None:
+    """See that a step can be given a record here.
+
+    Raises:
+        InputError: it cannot.
+    """
+    name, hint = operator.uid or operator.name, "name a step that calls a function of the program's"
+    if "Source" in operator.kind:
+        raise InputError(f"{name} is a source: no record comes to it", hint=hint)
+    if "Sink" in operator.kind or operator.kind in ("PrintSpec", "CollectSpec", "DiscardSpec"):
+        raise InputError(f"{name} is a sink: it would write the record in earnest", hint=hint)
+    parts = [getattr(blob.spec, field) for field in blob.spec.__struct_fields__]
+    if any(type(part).__module__.startswith("flowyarn.table.") for part in parts):
+        raise InputError(
+            f"{name} is a step of a query: its records have a form of the planner's own",
+            hint="`flow debug --replay` runs the query; `flow savepoint inspect` shows its state",
+        )
+    if index >= max(1, len(blob.keys)):
+        raise InputError(f"{name} has one input only", hint="leave --input out")
+
+
+def _value(option: str, text: str, declared: TypeInformation | None) -> Any:
+    """What somebody has typed: JSON, a literal of Python's, or plain text.
+
+    Raises:
+        InputError: it cannot be read, or is no such value as is declared.
+    """
+    if declared == Types.STRING():
+        return text
+    try:
+        value = json.loads(text)
+    except ValueError:
+        try:
+            value = read_literals(text)
+        except ValueError as error:
+            if text[:1] not in tuple("{[(\"'"):
+                return text
+            raise InputError(
+                f"{option} is neither JSON nor a literal of Python's", detail=f"{text}\n{error}"
+            ) from error
+    try:
+        value = restored(value, find_class_of_data)
+    except (ValueError, TypeError, LookupError, ArithmeticError) as error:
+        raise InputError(f"{option} cannot be read", detail=f"{text}\n{error}") from error
+    if isinstance(declared, TupleTypeInfo) and type(value) is list:
+        return tuple(value)
+    if isinstance(declared, RowTypeInfo) and type(value) in (dict, list, tuple):
+        names = declared.get_field_names()
+        if len(value) != len(names) or (type(value) is dict and set(value) != set(names)):
+            raise InputError(f"{option} has to have the fields {', '.join(names)}", detail=text)
+        values = [value[name] for name in names] if type(value) is dict else value
+        return Row(**dict(zip(names, values, strict=True)))
+    return value

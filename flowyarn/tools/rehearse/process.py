@@ -1,0 +1,79 @@
+"""The child process for one version of a job that is only tried out (`flow rehearse`, `--replay`).
+
+It changes the job (`rehearsed_job.py`), which needs the program's classes. Then it runs that
+embedded, or leaves it in a file for a cluster.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from flowyarn.client.job import build_job
+from flowyarn.errors import FlowyarnError, ProgramError
+from flowyarn.system.error_text import describe
+from flowyarn.system.read_only import enter_read_only_mode
+from flowyarn.system.standard_streams import say
+from flowyarn.tools.deployed_program import DeployedProgram
+from flowyarn.tools.rehearse.graph_rewrite import RehearsedJob
+from flowyarn.tools.rehearse.spec import Trial
+from flowyarn_engine.graph.job_file import write_job
+from flowyarn_engine.graph.job_graph_pb2 import JobGraph
+
+if TYPE_CHECKING:
+    from flowyarn.datastream.executor import Pipeline
+
+
+def rehearse_pipeline(pipeline: Pipeline) -> None:
+    """Try out the job that a program has just described.
+
+    Raises:
+        FlowyarnError: it cannot be tried out, or has failed.
+    """
+    built = build_job(pipeline, embedded=True)
+    _rehearse(Trial.of_this_process(), built.graph, built.blobs.__getitem__)
+
+
+def _rehearse(trial: Trial, graph: JobGraph, load_blob: Callable[[str], bytes]) -> None:
+    from flowyarn_engine.entrypoint.minicluster import MiniCluster
+
+    if graph.environment.archives and not trial.job_file:
+        raise ProgramError(
+            "a job with archives (-pyarch) cannot be tried out on this machine",
+            hint="`flow rehearse --on-cluster` can",
+        )
+    ends_file = Path(trial.ends_file)
+    ends = json.loads(ends_file.read_text()) if ends_file.exists() else {}
+    built = RehearsedJob(trial, graph, load_blob, ends).job()
+    ends_file.write_text(json.dumps(ends))
+    if trial.job_file:
+        write_job(Path(trial.job_file), built.graph, built.blobs)
+        return
+    if trial.run_dir:
+        os.environ["FLOW_RUN_DIR"] = trial.run_dir
+    cluster = MiniCluster(dict(graph.configuration))
+    cluster.submit(built, attached=True).get_job_execution_result().result()
+
+
+def main() -> int:
+    """Try out the deployed program that the first argument names; the exit code."""
+    trial = Trial.of_this_process()  # the program's own variables will replace those of the process
+    enter_read_only_mode(trial.allowed)
+    with tempfile.TemporaryDirectory(prefix="flowyarn-rehearsal-") as work_dir:
+        try:
+            program = DeployedProgram(Path(sys.argv[1]))
+            program.enter(Path(work_dir))
+            _rehearse(trial, program.graph, program.blob)
+        except FlowyarnError as error:
+            say(describe(error, verbose=False))
+            return error.exit_code
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,1 @@
+"""The SQL shell, the SQL gateway, and the statements that manage jobs."""

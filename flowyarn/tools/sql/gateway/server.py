@@ -1,0 +1,68 @@
+"""The SQL gateway's process: python -m flowyarn.tools.sql.gateway.server [-D key=value]"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import sys
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from flowyarn.client.connect import connect
+from flowyarn.client.rest_client import RestClient
+from flowyarn.common.configuration import Configuration
+from flowyarn.config import options
+from flowyarn.datastream.context import ContextEnvironment, set_context
+from flowyarn.tools.sql.gateway.sessions import LOOK_S, SqlSessions
+from flowyarn_engine.entrypoint.process import run_process
+from flowyarn_engine.entrypoint.sql_gateway import serve_gateway
+
+
+async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
+    """Serve sessions whose jobs go to the cluster of the configuration, until `stop` is set.
+
+    Raises:
+        ClusterError: the port is in use.
+    """
+    values = configuration.to_dict()
+    target = values.get("execution.target", "remote")
+    set_context(
+        ContextEnvironment(target=target, configuration=values, configuration_complete=True)
+    )
+    idle_s = configuration.get(options.GATEWAY_IDLE_TIMEOUT).to_millis() / 1000
+    sessions = SqlSessions(
+        partial(_cluster, values), idle_s, configuration.get(options.GATEWAY_SESSIONS_MAX)
+    )
+    closing = asyncio.ensure_future(_close_idle(sessions))
+    try:
+        await serve_gateway(sessions, configuration, stop)
+    finally:
+        closing.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await closing
+        # Nobody could read their rows any more, and jobs of queries would wait for that for ever.
+        await asyncio.to_thread(sessions.close_all)
+
+
+def _cluster(values: Mapping[str, str]) -> RestClient:
+    """What reaches the cluster's JobManager, wherever it is now."""
+    if values.get("execution.target") == "yarn-session":
+        from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
+
+        return YarnCluster(values, values[options.YARN_APPLICATION_ID.key]).rest()
+    return connect(values)
+
+
+async def _close_idle(sessions: SqlSessions) -> None:
+    while True:
+        await asyncio.sleep(LOOK_S)
+        await asyncio.to_thread(sessions.close_idle)
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Run the process, with these arguments or its own."""
+    return run_process("sqlgateway", serve, arguments)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,260 @@
+"""Sessions of SQL, and what is asked of them."""
+
+from __future__ import annotations
+
+import threading
+import time
+import uuid
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final
+
+from flowyarn.client.rest_client import RestClient
+from flowyarn.config import options
+from flowyarn.config.check import check, find, hide_secrets
+from flowyarn.errors import SqlError
+from flowyarn.formats.json.format import encode
+from flowyarn.table import EnvironmentSettings, TableEnvironment, TableResult
+from flowyarn.table.functions.analytic import function_names
+from flowyarn.table.runtime.evaluation.calculation import time_zone
+from flowyarn.table.session.executor import Statements
+from flowyarn.table.sql.nodes import Node, Query, Show, StopJob
+from flowyarn.table.sql.reader import RESERVED
+from flowyarn.table.sql.statements import parse_statements
+from flowyarn.table.sql.tokens import SqlText
+from flowyarn.tools.sql.gateway.operations import CANCELED, CLOSED, Operation, Page
+from flowyarn.tools.sql.gateway.values import columns, rows_as
+from flowyarn.tools.sql.job_statements import show_jobs, stop_job
+from flowyarn_engine.entrypoint.sql_gateway import Gateway
+
+#: The types of results: a page that is not ready, one with rows, and the last one.
+_NOT_READY, _PAYLOAD, _LAST = "NOT_READY", "PAYLOAD", "EOS"
+
+
+class SqlSession:
+    """One session: its tables, its options, and the statements that it executes.
+
+    Args:
+        properties: options that are set at its beginning; what is no option of ours is left out,
+            since clients send all that they are configured with.
+        cluster: gives what reaches the cluster.
+    """
+
+    def __init__(self, properties: Mapping[str, str], cluster: Callable[[], RestClient]) -> None:
+        self._environment = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
+        self._statements = Statements(self._environment, shows_secrets=False)
+        self._configuration = self._environment.get_config().get_configuration()
+        self._cluster = cluster
+        self._lock = threading.Lock()
+        #: Held while a statement takes its place behind the last one, or the session is closed.
+        self._order = threading.Lock()
+        self._is_closed = False
+        self.operations: dict[str, Operation] = {}
+        self.used_s = time.monotonic()
+        self._last: threading.Event | None = None
+        self._set({key: value for key, value in properties.items() if find(key) is not None})
+
+    def _set(self, properties: Mapping[str, str]) -> dict[str, str]:
+        """Set options; gives them by the names that they have now."""
+        checked, _ = check(properties)
+        for key, value in checked.items():
+            self._configuration.set_string(key, value)
+        return checked
+
+    @property
+    def properties(self) -> dict[str, str]:
+        """The options that are set."""
+        return self._configuration.to_dict()
+
+    def begin(self, handle: str, statement: str, properties: Mapping[str, str]) -> Operation:
+        """Execute a statement.
+
+        Args:
+            handle: by which its operation is known.
+            statement: one, with or without its semicolon.
+            properties: options that hold for it alone.
+
+        Raises:
+            SqlError: there is none, or there are several; or the session is closed.
+        """
+        nodes = list(parse_statements(statement))
+        if len(nodes) != 1:
+            raise SqlError(f"one statement is executed at a time, not {len(nodes)}")
+        node, text = nodes[0], SqlText(statement)
+        with self._order:
+            if self._is_closed:
+                raise SqlError("the session is closed")
+            operation = Operation(
+                lambda: self._execute(node, text, properties),
+                is_query=isinstance(node, Query),
+                after=self._last,
+            )
+            self._last = operation.carried_out
+            self.operations[handle] = operation
+        return operation
+
+    def _execute(self, node: Node, text: SqlText, properties: Mapping[str, str]) -> TableResult:
+        if isinstance(node, StopJob):
+            return stop_job(self._cluster(), node, self._configuration.get(options.SAVEPOINT_DIR))
+        if isinstance(node, Show) and node.what == "JOBS":
+            return show_jobs(self._cluster())
+        with self._lock:
+            before = self.properties
+            try:
+                self._set(properties)
+                return self._statements.run(node, text)
+            finally:
+                if properties:
+                    for key in self.properties.keys() - before.keys():
+                        self._configuration.remove_config(key)
+                    self._set(before)
+
+    def write(self, page: Page, *, text: bool) -> dict[str, Any]:
+        """The rows of a page as `results` of an answer."""
+        zone = time_zone(self._environment.get_config().get_local_timezone())
+        write = rows_as(page.fields or (), text=text, zone=zone)
+        return {
+            "columns": columns(page.fields or ()),
+            "rowFormat": "PLAIN_TEXT" if text else "JSON",
+            "data": [write(row) for row in page.rows],
+        }
+
+    def completions(self, begun: str) -> list[str]:
+        """Names and words that begin like the last word of a text."""
+        word = begun.split(" ")[-1]
+        with self._lock:
+            names: Iterable[str] = [
+                *self._environment.list_tables(),
+                *self._environment.list_user_defined_functions(),
+            ]
+        words = sorted({*RESERVED, *function_names()})
+        found = [name for name in names if name.startswith(word)]
+        return found + [one for one in words if word and one.startswith(word.upper())]
+
+    def close(self) -> None:
+        """End its queries; jobs that write tables go on."""
+        with self._order:
+            self._is_closed = True
+        for operation in self.operations.values():
+            operation.end(CLOSED)
+
+
+class SqlSessions(Gateway):
+    """All sessions of a gateway.
+
+    Args:
+        cluster: gives what reaches the cluster.
+        idle_s: who is not heard of for so long is closed; 0: never.
+        most: how many there may be; 0: any number.
+    """
+
+    def __init__(self, cluster: Callable[[], RestClient], idle_s: float, most: int) -> None:
+        self._cluster = cluster
+        self._idle_s = idle_s
+        self._most = most
+        self._sessions: dict[str, SqlSession] = {}
+
+    def open(self, properties: Mapping[str, str]) -> str:
+        self.close_idle()
+        if self._most and len(self._sessions) >= self._most:
+            raise SqlError(
+                f"there are {self._most} sessions already",
+                hint=f"close one, or set {options.GATEWAY_SESSIONS_MAX.key}",
+            )
+        handle = str(uuid.uuid4())
+        self._sessions[handle] = SqlSession(properties, self._cluster)
+        return handle
+
+    def close(self, handle: str) -> None:
+        session = self._session(handle)
+        self._sessions.pop(handle, None)
+        session.close()
+
+    def close_all(self) -> None:
+        """Close every session: the gateway ends."""
+        for handle in list(self._sessions):
+            self.close(handle)
+
+    def close_idle(self) -> None:
+        """Close the sessions whose clients are gone."""
+        for handle, session in list(self._sessions.items()):
+            if self._idle_s and time.monotonic() - session.used_s > self._idle_s:
+                self._sessions.pop(handle, None)
+                session.close()
+
+    def touch(self, handle: str) -> None:
+        self._session(handle)
+
+    def properties(self, handle: str) -> dict[str, str]:
+        return hide_secrets(self._session(handle).properties)
+
+    def configure(self, handle: str, statement: str) -> None:
+        session, operation = self._session(handle), str(uuid.uuid4())
+        try:
+            session.begin(operation, statement, {}).wait()
+        finally:
+            session.operations.pop(operation, None)
+
+    def execute(self, handle: str, statement: str, properties: Mapping[str, str]) -> str:
+        operation = str(uuid.uuid4())
+        self._session(handle).begin(operation, statement, properties)
+        return operation
+
+    def status(self, handle: str, operation: str) -> str:
+        return self._operation(handle, operation).status
+
+    def cancel(self, handle: str, operation: str) -> str:
+        found = self._operation(handle, operation)
+        found.end(CANCELED)
+        return found.status
+
+    def close_operation(self, handle: str, operation: str) -> str:
+        self._operation(handle, operation).end(CLOSED)
+        self._session(handle).operations.pop(operation, None)
+        return CLOSED
+
+    def page(self, handle: str, operation: str, number: int, *, text: bool, path: str) -> str:
+        session = self._session(handle)
+        page = self._operation(handle, operation).page(number)
+        row_format = "PLAIN_TEXT" if text else "JSON"
+        told: dict[str, Any]
+        if page.fields is None:
+            uri = f"{path}/{number}?rowFormat={row_format}"
+            # Some clients look at `results` before they look whether there are any.
+            nothing = {"columns": [], "rowFormat": row_format, "data": []}
+            told = {"resultType": _NOT_READY, "results": nothing, "nextResultUri": uri}
+            return encode(told)
+        told = {
+            "resultType": _LAST if page.is_last else _PAYLOAD,
+            "isQueryResult": page.is_query,
+            "resultKind": "SUCCESS_WITH_CONTENT",
+            "results": session.write(page, text=text),
+        }
+        if page.job_id is not None:
+            told["jobID"] = page.job_id
+        if not page.is_last:
+            told["nextResultUri"] = f"{path}/{number + 1}?rowFormat={row_format}"
+        return encode(told)
+
+    def completions(self, handle: str, begun: str) -> list[str]:
+        return self._session(handle).completions(begun)
+
+    def _session(self, handle: str) -> SqlSession:
+        session = self._sessions.get(handle)
+        if session is None:
+            raise SqlError(
+                f"there is no session {handle}",
+                detail="it was closed, or nothing was heard of its client",
+                hint=f"open a new one; {options.GATEWAY_IDLE_TIMEOUT.key} says how long one waits",
+            )
+        session.used_s = time.monotonic()
+        return session
+
+    def _operation(self, handle: str, operation: str) -> Operation:
+        found = self._session(handle).operations.get(operation)
+        if found is None:
+            raise SqlError(f"there is no operation {operation} in this session")
+        return found
+
+
+#: How often sessions are checked for having expired (s).
+LOOK_S: Final = 10.0

@@ -1,0 +1,291 @@
+"""The shell of `flow sql`: reads statements, and shows what they give."""
+
+from __future__ import annotations
+
+import base64
+import datetime
+import math
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from decimal import Decimal
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from flowyarn.common.job_client import JobClient
+from flowyarn.common.job_status import JobStatus
+from flowyarn.common.types import Row
+from flowyarn.config import options
+from flowyarn.errors import FlowyarnError, SqlError
+from flowyarn.formats.json.format import encode
+from flowyarn.records.data_types import DataType, DataTypes, RowType
+from flowyarn.system.error_text import describe
+from flowyarn.system.standard_streams import say
+from flowyarn.table import EnvironmentSettings, TableEnvironment, TableResult
+from flowyarn.table.functions.analytic import function_names
+from flowyarn.table.session.executor import Statements
+from flowyarn.table.sql.nodes import Insert, Node, Query, Show, StatementSet, StopJob
+from flowyarn.table.sql.reader import RESERVED
+from flowyarn.table.sql.statements import parse_statements
+from flowyarn.table.sql.tokens import SqlText
+from flowyarn.tools.sql.job_statements import JOB_COLUMNS, show_jobs, stop_job
+
+if TYPE_CHECKING:
+    from flowyarn.client.rest_client import RestClient
+
+_PROMPT: Final = "Flow SQL> "
+_CONTINUED: Final = "        > "
+_HISTORY: Final = "~/.flow-sql-history"
+_HELP: Final = """\
+Statements end in a semicolon. Ctrl-C ends a query, Ctrl-D or `quit;` the shell.
+  SELECT ...; EXPLAIN SELECT ...; INSERT INTO ...;
+  CREATE TABLE | VIEW | FUNCTION ...; DROP ...; SHOW TABLES; SHOW FUNCTIONS; DESCRIBE name;
+  SET 'key' = 'value'; SET; RESET 'key'; SHOW JOBS; STOP JOB 'id' WITH SAVEPOINT;"""
+
+
+class Shell:
+    """A session whose statements come as text.
+
+    Args:
+        is_embedded: jobs live in this process: it waits for them.
+        as_json: rows are printed as JSON.
+        verbose: errors are shown with their traceback.
+        cluster: gives what reaches the cluster.
+    """
+
+    def __init__(
+        self,
+        *,
+        is_embedded: bool,
+        as_json: bool,
+        verbose: bool,
+        cluster: Callable[[], RestClient],
+    ) -> None:
+        self._environment = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
+        self._statements = Statements(self._environment)
+        self._is_embedded = is_embedded
+        self._as_json = as_json
+        self._verbose = verbose
+        self._jobs: list[JobClient] = []
+        self._cluster = cluster
+
+    # ------------------------------------------------------------------------------ statements
+
+    def run_file(self, path: str) -> None:
+        """Execute the statements of a file."""
+        text = sys.stdin.read() if path == "-" else Path(path).read_text(encoding="utf-8")
+        try:
+            self.run(text)
+        except SqlError as error:
+            error.message = f"{path}: {error.message}"
+            raise
+
+    def run(self, text: str) -> None:
+        """Execute statements one after the other; the first that is wrong ends it."""
+        source = SqlText(text)
+        for node in parse_statements(text):
+            inserting = any(not _state(one).is_terminal_state() for one in self._jobs)
+            try:
+                self._run_one(node, source)
+            except FlowyarnError as error:
+                if inserting and isinstance(node, Query):
+                    hint = "an INSERT still ran: SET 'table.dml-sync' = 'true' waits for them"
+                    error.hint = "; ".join(filter(None, [error.hint, hint]))
+                raise
+
+    def _run_one(self, node: Node, source: SqlText) -> None:
+        if isinstance(node, StopJob):
+            result = self._stopped(node)
+        elif isinstance(node, Show) and node.what == "JOBS":
+            result = self._jobs_shown()
+        else:
+            result = self._statements.run(node, source)
+        self._show(node, result)
+
+    def _jobs_shown(self) -> TableResult:
+        """The cluster's jobs, as Flink's SQL client shows them; of an embedded shell its own."""
+        if self._is_embedded:
+            own = [(str(one.get_job_id()), "", _state(one).name, "") for one in self._jobs]
+            return TableResult.of_texts(JOB_COLUMNS, own)
+        return show_jobs(self._cluster())
+
+    def _stopped(self, node: StopJob) -> TableResult:
+        folder = self._environment.get_config().get_configuration().get(options.SAVEPOINT_DIR)
+        if not self._is_embedded:
+            return stop_job(self._cluster(), node, folder)
+        found = [one for one in self._jobs if str(one.get_job_id()) == node.job_id]
+        if not found:
+            raise SqlError(f"no job {node.job_id!r} was started here", hint="SHOW JOBS")
+        if not node.with_savepoint:
+            found[0].cancel().result()
+            return TableResult()
+        savepoint = found[0].stop_with_savepoint(node.with_drain, folder).result()
+        return TableResult.of_texts(["savepoint path"], [[savepoint]])
+
+    def _show(self, node: Node, result: TableResult) -> None:
+        client = result.get_job_client()
+        if isinstance(node, Insert | StatementSet) or (client and not result.fields):
+            assert client is not None, "an INSERT is a job"
+            self._jobs.append(client)
+            say(f"Job ID: {client.get_job_id()}")
+        elif self._as_json and not result.is_text:
+            with result.collect() as rows:
+                for line in _json_lines(result, rows):
+                    click.echo(line)
+        elif result.fields:
+            result.print()
+
+    def wait(self) -> int:
+        """Wait for the jobs that live in this process; the exit code."""
+        if self._is_embedded:
+            for job in self._jobs:
+                job.get_job_execution_result().result()
+        return 0
+
+    # ----------------------------------------------------------------------------- interactive
+
+    def interact(self) -> int:
+        """Read statements until the input ends; the exit code."""
+        is_terminal = sys.stdin.isatty()
+        if is_terminal:
+            self._edit_lines()
+            click.echo("flowyarn SQL. `help;` tells what there is, Ctrl-D ends it.")
+        for text in _statements_of(_lines(is_terminal)):
+            if text.strip(" \t\n;").lower() in ("quit", "exit"):
+                break
+            if text.strip(" \t\n;").lower() == "help":
+                click.echo(_HELP)
+                continue
+            try:
+                self.run(text)
+            except KeyboardInterrupt:
+                click.echo()
+            except FlowyarnError as error:
+                say(describe(error, verbose=self._verbose))
+                if not is_terminal:
+                    return error.exit_code
+            self._tell_failures()
+        if not is_terminal:
+            return self.wait()
+        self._tell_failures()
+        running = [one for one in self._jobs if not _state(one).is_terminal_state()]
+        if self._is_embedded and running:
+            count = len(running)
+            say(f"jobs that end with this shell: {count} (on a cluster, -m host:port, they go on)")
+            for job in running:
+                job.cancel().result()
+        return 0
+
+    def _tell_failures(self) -> None:
+        """Say why jobs have failed that nobody waits for, each once."""
+        for job in [one for one in self._jobs if _state(one) is JobStatus.FAILED]:
+            self._jobs.remove(job)
+            try:
+                job.get_job_execution_result().result()
+            except FlowyarnError as error:
+                say(describe(error, verbose=self._verbose))
+
+    def _edit_lines(self) -> None:
+        """History and completion, where Python has them."""
+        try:
+            import atexit
+            import readline
+        except ImportError:
+            return
+        history = Path(_HISTORY).expanduser()
+        if history.exists():
+            readline.read_history_file(history)
+        atexit.register(readline.write_history_file, history)
+        readline.set_completer_delims(" \t\n(),;=<>+-*/")
+        readline.set_completer(self._completion)
+        readline.parse_and_bind("tab: complete")
+
+    def _completion(self, begun: str, number: int) -> str | None:
+        """The name or word of that number which begins so."""
+        names = [*self._environment.list_tables(), *self._environment.list_user_defined_functions()]
+        words = [*RESERVED, *function_names()]
+        found = [name for name in names if name.startswith(begun)]
+        found += [word for word in sorted(words) if begun and word.startswith(begun.upper())]
+        return found[number] if number < len(found) else None
+
+
+def _state(job: JobClient) -> JobStatus:
+    return job.get_job_status().result()
+
+
+def _lines(is_terminal: bool) -> Iterator[str]:
+    """Lines as they are typed; Ctrl-C gives one that ends what was begun."""
+    if not is_terminal:
+        yield from sys.stdin
+        return
+    prompt = _PROMPT
+    while True:
+        try:
+            line = input(prompt)
+        except EOFError:
+            click.echo()
+            return
+        except KeyboardInterrupt:
+            click.echo()
+            prompt = _PROMPT
+            yield "\0"
+            continue
+        prompt = _PROMPT if line.rstrip().endswith(";") or not line.strip() else _CONTINUED
+        yield f"{line}\n"
+
+
+def _statements_of(lines: Iterable[str]) -> Iterator[str]:
+    """Lines together, up to each semicolon that ends a statement."""
+    begun = ""
+    for line in lines:
+        if line == "\0":
+            begun = ""
+            continue
+        begun += line
+        if line.rstrip().endswith(";") and _is_whole(begun):
+            yield begun
+            begun = ""
+    if begun.strip():
+        yield begun
+
+
+def _is_whole(text: str) -> bool:
+    """Whether no quote or comment is open."""
+    try:
+        SqlText(text).tokens()
+    except SqlError as error:
+        return "closing" not in error.message and "no end" not in error.message
+    return True
+
+
+def _json_lines(result: TableResult, rows: Iterable[Row]) -> Iterator[str]:
+    """Each row as an object; where rows may change, with what it does."""
+    for row in rows:
+        values: dict[str, Any] = (
+            {"op": row.get_row_kind().short_string} if result.with_kinds else {}
+        )
+        for field, value in zip(result.fields, row, strict=True):
+            values[field.name] = _plain(field.data_type, value)
+        yield encode(values)
+
+
+def _plain(data_type: DataType, value: Any) -> Any:
+    """A value as JSON has it; numbers that it does not know are texts."""
+    if value is None:
+        return None
+    if isinstance(data_type, RowType):
+        pairs = zip(data_type.fields, value, strict=True)
+        return {field.name: _plain(field.data_type, one) for field, one in pairs}
+    if data_type.name == "ARRAY":
+        return [_plain(data_type.parameters[0], one) for one in value]
+    if isinstance(value, dict):
+        inner = data_type.parameters[-1] if data_type.name == "MAP" else DataTypes.INT()
+        return {str(key): _plain(inner, one) for key, one in value.items()}
+    if isinstance(value, bytes):
+        return base64.b64encode(value).decode()
+    if isinstance(value, float) and not math.isfinite(value):
+        return str(value)
+    if isinstance(value, datetime.datetime):
+        return value.isoformat(" ")
+    return value if isinstance(value, bool | int | float | Decimal) else str(value)

@@ -1,0 +1,253 @@
+"""Which cluster a command line means.
+
+-m, -t and -yid first, then the configuration (`execution.target`, `rest.address`), then the session
+on YARN that this user started last, then the JobManager that ZooKeeper has chosen, where it does,
+then the standalone cluster of this user's on this machine; with none of them, `flow run` runs the
+job embedded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from flowyarn.errors import (
+    ClusterError,
+    ConfigurationError,
+    FlowyarnError,
+    UsageError,
+)
+from flowyarn.system.ids import is_id
+from flowyarn.system.standard_streams import say
+from flowyarn.tools.options import ClusterOptions, YarnOptions
+
+if TYPE_CHECKING:
+    from flowyarn.client.rest_client import RestClient
+    from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
+
+LOCAL, REMOTE = "local", "remote"
+YARN_SESSION, YARN_PER_JOB, YARN_APPLICATION = "yarn-session", "yarn-per-job", "yarn-application"
+KUBERNETES_SESSION, KUBERNETES_APPLICATION = "kubernetes-session", "kubernetes-application"
+#: The targets whose clusters also run main().
+APPLICATIONS = (YARN_APPLICATION, KUBERNETES_APPLICATION)
+_TARGETS = (
+    *(LOCAL, REMOTE, YARN_SESSION, YARN_PER_JOB, YARN_APPLICATION),
+    *(KUBERNETES_SESSION, KUBERNETES_APPLICATION),
+)
+
+#: The value of `-m` that means YARN.
+YARN_CLUSTER = "yarn-cluster"
+
+
+@dataclass(frozen=True)
+class Target:
+    """Where a command goes.
+
+    Attributes:
+        name: the `execution.target`.
+        configuration: file and command line, with the cluster's address in it.
+    """
+
+    name: str
+    configuration: dict[str, str]
+
+
+def find_target(
+    cluster: ClusterOptions,
+    yarn: YarnOptions | None = None,
+    extra: Mapping[str, str] | None = None,
+) -> Target:
+    """The target of a command line.
+
+    Args:
+        cluster: what it says about the cluster.
+        yarn: the options about YARN.
+        extra: what other options of the command stand for; above -D.
+
+    Raises:
+        UsageError, ConfigurationError: it cannot be understood, or comes later.
+    """
+    from flowyarn.config.file import load_configuration
+
+    yarn = yarn or YarnOptions()
+    jobmanager, named = cluster.jobmanager, cluster.target or cluster.executor
+    if named not in (None, YARN_CLUSTER, *_TARGETS):
+        raise UsageError(
+            f"there is no target {named!r}",
+            hint=f"targets are {', '.join(_TARGETS)}; -m host:port names a cluster",
+        )
+    if jobmanager and named == LOCAL:
+        raise UsageError("-m names a cluster and -t local says that there is none")
+    said = {**cluster.properties, **yarn.properties, **(extra or {})}
+    if yarn.application_id:
+        said[_APPLICATION_ID] = yarn.application_id
+    values = load_configuration(cluster.config_dir, said).to_dict()
+    values |= yarn.minimum_slots(values)
+    if YARN_CLUSTER in (jobmanager, named):
+        jobmanager, named = None, YARN_SESSION if yarn.application_id else YARN_PER_JOB
+    if jobmanager:
+        return _remote(values, jobmanager)
+    chosen = named or values.get("execution.target")
+    if yarn.application_id:
+        chosen = YARN_SESSION
+    return _of_configuration(values, chosen, said)
+
+
+_APPLICATION_ID = "yarn.application.id"
+
+
+def _of_configuration(
+    values: dict[str, str], chosen: str | None, said: Mapping[str, str]
+) -> Target:
+    """The target where no address was given on the command line.
+
+    Args:
+        values: the whole configuration.
+        chosen: its `execution.target`.
+        said: what the command line has added to it.
+    """
+    if chosen in (LOCAL, YARN_PER_JOB, YARN_APPLICATION):
+        return Target(chosen, values)
+    if chosen in (KUBERNETES_SESSION, KUBERNETES_APPLICATION):
+        return Target(chosen, {**values, "execution.target": chosen})
+    if chosen == YARN_SESSION or (chosen is None and values.get(_APPLICATION_ID)):
+        return _session(values, said)
+    if values.get("rest.address"):
+        return Target(REMOTE, values)
+    if chosen is None and (target := _last_session(values, said)):
+        return target
+    # ZooKeeper always knows where the leading JobManager is.
+    if values.get("high-availability.type") == "zookeeper":
+        return Target(REMOTE, values)
+    from flowyarn.client.discovery import Stale, find_standalone
+
+    standalone = find_standalone()
+    if isinstance(standalone, Stale):
+        say(f"warning: {standalone.path} is ignored: {standalone.reason}")
+    elif standalone is not None:
+        return _remote(values, standalone.rest)
+    return Target(REMOTE if chosen == REMOTE else LOCAL, values)
+
+
+def _session(values: dict[str, str], said: Mapping[str, str]) -> Target:
+    """A running application on YARN: the one that is named, else the one started last."""
+    if values.get(_APPLICATION_ID):
+        return Target(YARN_SESSION, values)
+    if target := _last_session(values, said):
+        return target
+    raise ClusterError(
+        "no session on YARN is named, and none was started here",
+        hint=f"start one with `yarn-session -d`, or name one with -yid or -D {_APPLICATION_ID}",
+    )
+
+
+def _last_session(values: dict[str, str], said: Mapping[str, str]) -> Target | None:
+    """The session that was started last; None where there is none.
+
+    What it was started with goes before the configuration file, and behind the command line.
+
+    Raises:
+        ClusterError: it has ended, or the file is not to be believed.
+    """
+    from flowyarn.config.check import check
+    from flowyarn.deployment.yarn.properties_file import properties_file, read_properties
+
+    path = properties_file(values)
+    session = read_properties(path)
+    if session is None:
+        return None
+    application_id = session.application_id
+    values = {**values, **session.properties, **check(said)[0], _APPLICATION_ID: application_id}
+    from flowyarn.deployment.yarn.yarn_cluster import ApplicationGoneError, YarnCluster
+
+    say(f"Found the YARN session {application_id} in {path}")
+    try:
+        YarnCluster(values, application_id).running()
+    except ApplicationGoneError as error:
+        raise ClusterError(
+            f"{path} is stale: {error.message}",
+            detail="\n".join(filter(None, [error.detail, error.recovery])),
+            hint=f"delete the file (rm {path}), start a session (yarn-session -d), or say where to "
+            "go with -m or -t",
+        ) from error
+    except FlowyarnError as error:
+        # The session may still exist, so the error says how to go elsewhere.
+        error.detail = "\n".join(filter(None, [error.detail, f"{path} leads to that cluster"]))
+        error.hint = f"{error.hint or 'try again'}; or say where else to go with -m or -t"
+        raise
+    return Target(YARN_SESSION, values)
+
+
+def _remote(values: dict[str, str], address: str) -> Target:
+    """A cluster by its address; the configuration carries it to where it is needed."""
+    from urllib.parse import urlsplit
+
+    from flowyarn.client.rest_client import parse_address
+
+    url = parse_address(address)
+    parts = urlsplit(url)
+    values["rest.address"] = url if "://" in address else parts.hostname or ""
+    values["rest.port"] = str(parts.port)
+    return Target(REMOTE, values)
+
+
+def whole_id(client: RestClient, job_id: str) -> str:
+    """The id of a job of which only the beginning is given, as logs and pages show it.
+
+    Raises:
+        UsageError: the cluster has no such job, or several.
+    """
+    if is_id(job_id):
+        return job_id
+    ids = [str(job["jid"]) for job in client.get("/jobs/overview")["jobs"]]
+    matching = [one for one in ids if one.startswith(job_id)]
+    if len(matching) == 1:
+        return matching[0]
+    raise UsageError(
+        f"{len(matching) or 'no'} jobs of the cluster have an id that begins with {job_id}",
+        detail="\n".join(matching),
+        hint="`flow list -a` shows the ids",
+    )
+
+
+def cluster_client(cluster: ClusterOptions, yarn: YarnOptions | None = None) -> RestClient:
+    """The cluster that `flow list` or `flow cancel` is about.
+
+    Raises:
+        ClusterError: none is named, and none runs on this machine.
+    """
+    target = find_target(cluster, yarn)
+    if target.name in (YARN_SESSION, YARN_PER_JOB, YARN_APPLICATION):
+        return _yarn_client(_session(target.configuration, cluster.properties).configuration)
+    if target.name == LOCAL:
+        if cluster.target or cluster.executor:
+            raise ConfigurationError(
+                "embedded jobs cannot be reached from outside",
+                detail="-t local was given: such a job lives in the process that started it",
+                hint="press Ctrl-C there to end it",
+            )
+        raise ClusterError(
+            "no cluster is named, and none runs on this machine",
+            hint="start one with `flow cluster start`, or name one with -m host:port",
+        )
+    from flowyarn.client.connect import connect
+
+    return connect(target.configuration)
+
+
+def yarn_cluster(cluster: ClusterOptions, yarn: YarnOptions) -> YarnCluster | None:
+    """Return the YARN application that `cluster_client` connects to, or None for other targets."""
+    target = find_target(cluster, yarn)
+    if target.name not in (YARN_SESSION, YARN_PER_JOB, YARN_APPLICATION):
+        return None
+    from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
+
+    values = _session(target.configuration, cluster.properties).configuration
+    return YarnCluster(values, values[_APPLICATION_ID])
+
+
+def _yarn_client(values: Mapping[str, str]) -> RestClient:
+    from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
+
+    return YarnCluster(values, values[_APPLICATION_ID]).rest()

@@ -1,0 +1,463 @@
+"""What a user is told who gets something wrong: one primary line, detail, hint, an exit code."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import textwrap
+import uuid
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import psutil
+import pytest
+from deadline import DEADLINE_S
+from ports import free_port
+
+pytestmark = pytest.mark.integration
+
+HOME = Path(__file__).parents[3]
+FLOW = [sys.executable, "-m", "flowyarn.cli.main"]
+MARK = "FLOWYARN_TEST_RUN"
+BEGIN = """
+import sys
+from flowyarn.common import Row, Types, WatermarkStrategy
+from flowyarn.datastream import *
+env = StreamExecutionEnvironment.get_execution_environment()
+"""
+
+
+@dataclass
+class Ended:
+    """A command that has ended."""
+
+    code: int
+    out: str
+    err: str
+
+    def told(self, *parts: str, code: int = 1) -> str:
+        """Check that it failed as it should; gives the primary line."""
+        assert self.code == code, self
+        [primary] = [line for line in self.err.splitlines() if line.startswith("error: ")]
+        for part in parts:
+            assert part in self.err, f"{part!r} is not in\n{self.err}"
+        assert "flowyarn_engine" not in self.err and "/flowyarn/" not in self.err
+        return primary
+
+
+class Commands:
+    """Runs commands in a folder of their own, and sees what they leave behind."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        for name in ("conf", "pids", "log", "tmp"):
+            (folder / name).mkdir(parents=True)
+        self.rpc_port, self.rest_port = free_port(), free_port()
+        (folder / "conf" / "flow-conf.yaml").write_text(
+            f"jobmanager.rpc.port: {self.rpc_port}\nrest.port: {self.rest_port}\n"
+            f"security.internal.secret-file: {folder}/secret\nslot.request.timeout: 1 s\n"
+        )
+        self.environ = {
+            **os.environ,
+            "FLOW_CONF_DIR": str(folder / "conf"),
+            "FLOW_PID_DIR": str(folder / "pids"),
+            "FLOW_LOG_DIR": str(folder / "log"),
+            "TMPDIR": str(folder / "tmp"),
+        }
+
+    def __call__(self, *command: str) -> Ended:
+        run = uuid.uuid4().hex
+        done = subprocess.run(
+            command,
+            cwd=self.folder,
+            env={**self.environ, MARK: run},
+            capture_output=True,
+            text=True,
+            timeout=DEADLINE_S,
+            check=False,
+        )
+        assert processes_of(run) == []
+        assert list((self.folder / "tmp").iterdir()) == []
+        return Ended(done.returncode, done.stdout, done.stderr)
+
+    def flow(self, *arguments: str) -> Ended:
+        return self(*FLOW, *arguments)
+
+    def write(self, name: str, text: str) -> str:
+        (self.folder / name).parent.mkdir(exist_ok=True)
+        (self.folder / name).write_text(text)
+        return name
+
+    def job(self, text: str, *options: str) -> Ended:
+        """Run a program that begins as all do."""
+        return self.flow("run", *options, self.write("job.py", BEGIN + textwrap.dedent(text)))
+
+    def script(self, name: str, *arguments: str) -> Ended:
+        environ = {**self.environ, "TMPDIR": str(self.folder)}
+        done = subprocess.run(
+            [str(HOME / "scripts" / f"{name}.sh"), *arguments],
+            env=environ,
+            capture_output=True,
+            text=True,
+            timeout=DEADLINE_S,
+            check=False,
+        )
+        return Ended(done.returncode, done.stdout, done.stderr)
+
+
+def processes_of(run: str) -> list[psutil.Process]:
+    """What still runs of a command, wherever it has gone."""
+    found = []
+    for process in psutil.process_iter():
+        try:
+            if process.environ().get(MARK) == run and process.status() != psutil.STATUS_ZOMBIE:
+                found.append(process)
+        except psutil.Error:
+            continue
+    return found
+
+
+@pytest.fixture
+def run(tmp_path: Path) -> Commands:
+    return Commands(tmp_path)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Commands]:
+    """A standalone cluster with two slots, started by the scripts."""
+    commands = Commands(Path(tmp_path_factory.mktemp("bad")))
+    try:
+        started = commands.script("jobmanager", "start")
+        assert started.code == 0, started
+        slots = ("-D", "taskmanager.numberOfTaskSlots=2")
+        started = commands.script("taskmanager", "start", *slots)
+        assert started.code == 0, started
+        yield commands
+    finally:
+        commands.script("taskmanager", "stop-all")
+        commands.script("jobmanager", "stop-all")
+
+
+# ------------------------------------------------------------------------- the command line
+
+
+def test_a_program_that_is_not_there(run: Commands) -> None:
+    assert run.flow("run", "nope.py").told("Hint: ") == "error: there is no program nope.py"
+
+
+def test_a_folder_without_an_entry_and_a_wrong_one(run: Commands) -> None:
+    run.write("app/jobs.py", "def main(): pass\nclass Job: pass\n")
+    run.flow("run", "app").told("does not say where it begins", "contains: jobs", "Hint: ")
+    run.flow("run", "-c", "nope:main", "app").told("no module nope", "modules: jobs", "Hint: ")
+    run.flow("run", "-c", "jobs:nope", "app").told("has no nope", "it has: Job, main", "Hint: ")
+    run.flow("run", "-c", "jobs:Job", "app").told("Job has no method main", "Hint: ")
+
+
+@pytest.mark.parametrize(
+    ("line", "parts"),
+    [
+        ("run --paralelism 2 job.py", ["no option --paralelism", "did you mean --parallelism"]),
+        ("run -paralelism 2 job.py", ["no option -paralelism", "did you mean --parallelism"]),
+        ("rnu job.py", ["no command 'rnu'", "did you mean `flow run`"]),
+        ("run -p 0 job.py", ["'-p'", "Hint: "]),
+        ("run -D key job.py", ["-D key", "Hint: write -D key=value"]),
+        ("run", ["no program was given"]),
+        ("cancel xyz", ["xyz", "Hint: `flow list`"]),
+    ],
+)
+def test_wrong_usage(run: Commands, line: str, parts: list[str]) -> None:
+    run.flow(*line.split()).told(*parts, code=2)
+
+
+def test_configuration_keys(run: Commands) -> None:
+    text = "env.from_collection([1]).print()\nenv.execute()"
+    done = run.job(text, "-t", "local", "-D", "taskmanager.numberOfTaskSlot=3")
+    assert done.code == 0
+    assert done.err == (
+        "warning: -D: unknown configuration key taskmanager.numberOfTaskSlot; "
+        "did you mean taskmanager.numberOfTaskSlots?\n"
+    )
+    known = "state.backend.rocksdb.memory.managed"
+    done = run.job(text, "-t", "local", "-D", f"{known}=true")
+    done.told(f"{known} is an option of Flink", "Hint: ")
+    run.job(text, "-t", "local", "-D", "parallelism.default=many").told("'many'", "Hint: ")
+
+
+def test_a_job_manager_that_does_not_answer(run: Commands) -> None:
+    where = f"127.0.0.1:{free_port()}"
+    done = run.job("env.from_collection([1]).print()\nenv.execute()", "-m", where)
+    done.told(f"the JobManager at {where} cannot be reached", "connection refused", "Hint: ")
+    run.flow("list", "-m", where).told("cannot be reached")
+    run.flow("list").told("no cluster is named, and none runs", "Hint: ")
+
+
+def test_ports_in_use(cluster: Commands, run: Commands) -> None:
+    second = ("start-foreground", "-D", f"rest.port={cluster.rest_port}")
+    done = run.script("jobmanager", *second)
+    assert done.code == 1
+    listen = f"\nerror: the REST server cannot listen on 127.0.0.1:{cluster.rest_port}\n"
+    assert listen in done.err and "Hint: " in done.err and "Traceback" not in done.err
+    second = ("start", "-D", f"jobmanager.rpc.port={cluster.rpc_port}")
+    done = run.script("jobmanager", *second)
+    assert done.code == 1
+    assert f"the JobManager cannot listen on 127.0.0.1:{cluster.rpc_port}" in done.err
+    assert "standalonesession did not start" in done.err
+    assert "Traceback" not in done.err and "add_port" not in done.err  # grpc's own words
+    assert list((run.folder / "pids").iterdir()) == []
+
+
+def test_more_parallelism_than_slots(cluster: Commands) -> None:
+    text = "env.from_collection([1]).rebalance().map(lambda n: n).print()\nenv.execute()"
+    done = cluster.job(text, "-p", "5")
+    done.told("asked for 5 slots, 2 free", "waited 1 s (slot.request.timeout)", "Hint: ")
+
+
+# ------------------------------------------------------------------------------ the program
+
+
+def test_programs_without_a_job(run: Commands) -> None:
+    run.write("nothing.py", "x = 1\n")
+    run.flow("run", "nothing.py").told("never called execute()", "Hint: ")
+    run.write("exits.py", "import sys\nsys.exit(3)\n")
+    done = run.flow("run", "exits.py")
+    assert (done.code, done.err) == (3, "")
+    run.write("raises.py", "def f():\n    raise ValueError('mine')\nf()\n")
+    done = run.flow("run", "raises.py")
+    assert done.code == 1
+    assert done.err.splitlines()[0] == "Traceback (most recent call last):"
+    assert done.err.splitlines()[1].endswith('raises.py", line 3, in <module>')
+    assert done.err.endswith("ValueError: mine\n")
+    run.write("wrong.py", "x = (\n")
+    done = run.flow("run", "wrong.py")
+    assert done.code == 1
+    assert done.err.startswith(f'  File "{run.folder}/wrong.py", line 1\n')
+    assert done.err.endswith("SyntaxError: '(' was never closed\n")
+
+
+CAPTURED = {
+    "a lock in a closure": (
+        """
+        import threading
+        def made():
+            lock = threading.Lock()
+            def work(value):
+                with lock:
+                    return value
+            return work
+        env.from_collection([1]).map(made()).name("Guarded").print()
+        """,
+        ["Guarded", "_thread.lock", "variable 'lock' in made.<locals>.work()", "job.py:"],
+    ),
+    "a file in an attribute": (
+        """
+        class Logs(MapFunction):
+            def __init__(self):
+                self.log = open("log.txt", "w")
+            def map(self, value):
+                self.log.write(str(value))
+                return value
+        env.from_collection([1]).map(Logs()).print()
+        """,
+        ["Map", "TextIOWrapper", "attribute 'log' of Logs"],
+    ),
+    "a socket among the globals": (
+        """
+        import socket
+        connection = socket.socket()
+        env.from_collection([1]).map(lambda value: connection.send(value)).print()
+        """,
+        ["Map", "socket", "global 'connection' in <lambda>()"],
+    ),
+}
+
+
+@pytest.mark.parametrize("case", CAPTURED)
+def test_functions_that_cannot_be_shipped(run: Commands, case: str) -> None:
+    text, parts = CAPTURED[case]
+    text = textwrap.dedent(text) + "env.execute()\n"
+    done = run.job(text, "-t", "local")
+    assert "cannot be pickled" in done.told(*parts, "Hint: create such objects")
+    by_itself = run(sys.executable, "job.py")
+    by_itself.told(*parts)
+    assert by_itself.out == ""
+
+
+@pytest.mark.parametrize("parallelism", ["1", "2"])
+def test_a_record_that_is_not_of_its_declared_type(run: Commands, parallelism: str) -> None:
+    text = """
+    words = env.from_collection([1]).map(lambda n: f"n{n}", output_type=Types.INT()).name("Names")
+    words.write_as_text("out.txt")
+    env.execute()
+    """
+    done = run.job(text, "-t", "local", "-p", parallelism)
+    done.told("operator 'Names'", "'n1' (str) is not of type Integer", "Hint: ")
+    assert not (run.folder / "out.txt").is_file()
+
+
+CSV = """
+from flowyarn.datastream.connectors.file_system import FileSource
+from flowyarn.datastream.formats.csv import CsvReaderFormat, CsvSchema
+schema = CsvSchema.builder().add_string_column("k").add_number_column("v").build()
+format = CsvReaderFormat.for_schema(schema)
+source = FileSource.for_record_stream_format(format, "bad.csv").build()
+env.from_source(source, WatermarkStrategy.no_watermarks(), "csv").print()
+env.execute()
+"""
+
+
+@pytest.mark.parametrize("parallelism", ["1", "2"])
+def test_a_corrupt_line_of_a_csv_file(run: Commands, parallelism: str) -> None:
+    run.write("bad.csv", "a,1\nb,2\nc,x\nd,4\n")
+    done = run.job(CSV, "-t", "local", "-p", parallelism)
+    primary = done.told("line: c,x", "expected: k: String, v: Long", "Hint: ")
+    assert "bad.csv: line 3" in primary
+    assert "Traceback" not in done.err
+
+
+@pytest.mark.parametrize("what", ["file.txt", "folder/"])
+def test_input_that_is_missing(run: Commands, what: str) -> None:
+    done = run.job(f"env.read_text_file({what!r}).print()\nenv.execute()", "-t", "local")
+    primary = done.told("Hint: ")
+    assert what.rstrip("/") in primary and "does not exist" in primary
+    assert "Traceback" not in done.err
+
+
+@pytest.mark.parametrize("parallelism", ["1", "2"])
+def test_output_that_cannot_be_written(run: Commands, parallelism: str) -> None:
+    text = "env.from_collection([1, 2]).write_as_text('/proc/nope/out')\nenv.execute()"
+    done = run.job(text, "-t", "local", "-p", parallelism)
+    assert "/proc/nope" in done.told("Hint: ") and "inprogress" not in done.err
+    assert "Traceback" not in done.err
+
+
+# ----------------------------------------------------------------------- functions that raise
+
+RAISING = """
+where = sys.argv[1]
+
+def boom(*anything):
+    raise ValueError("boom in " + where)
+
+class Source(SourceFunction):
+    def run(self, ctx):
+        ctx.collect((1, 2))
+        boom()
+    def cancel(self):
+        pass
+
+class Sink(SinkFunction):
+    def invoke(self, value, context=None):
+        boom()
+
+class Opened(MapFunction):
+    def open(self, context):
+        boom()
+    def map(self, value):
+        return value
+
+def at_its_end(value):
+    yield value
+    boom()
+
+stream = env.from_collection([(n % 3, n) for n in range(20)])
+stream = {
+    "map": lambda: stream.map(boom),
+    "filter": lambda: stream.filter(boom),
+    "flat_map": lambda: stream.flat_map(at_its_end),
+    "reduce": lambda: stream.key_by(lambda pair: pair[0]).reduce(boom),
+    "key": lambda: stream.key_by(boom).reduce(lambda a, b: a),
+    "source": lambda: env.add_source(Source()).map(lambda value: value),
+    "open": lambda: stream.map(Opened()),
+    "sink": lambda: stream,
+    "stop": lambda: stream.map(lambda pair: next(iter(()))),
+}[where]()
+if where == "sink":
+    stream.add_sink(Sink())
+else:
+    stream.write_as_text("out")
+env.execute()
+"""
+LINE = RAISING.splitlines().index('    raise ValueError("boom in " + where)') + 1
+LINE += BEGIN.count("\n")
+PLACES = ["map", "filter", "flat_map", "reduce", "key", "source", "open", "sink"]
+
+
+def check_raised(run: Commands, place: str, *options: str) -> None:
+    run.write("job.py", BEGIN + RAISING)
+    done = run.flow("run", *options, "job.py", place)
+    primary = done.told(f'job.py", line {LINE}, in boom', "in operator ")
+    assert done.err.startswith("Traceback (most recent call last):\n")
+    assert primary.endswith(f": ValueError: boom in {place}")
+    out = run.folder / "out"
+    visible = [out] if out.is_file() else [f for f in out.glob("*") if f.name[0] != "."]
+    # Whether a source function ends nobody knows: what came of it can be read as it is written.
+    assert bool(visible) == (place == "source"), visible
+    for file in visible:
+        file.unlink()
+
+
+@pytest.mark.parametrize("place", PLACES)
+def test_user_functions_that_raise_in_process(run: Commands, place: str) -> None:
+    check_raised(run, place, "-t", "local")
+
+
+@pytest.mark.parametrize("place", PLACES)
+@pytest.mark.slow
+def test_user_functions_that_raise_on_a_cluster(cluster: Commands, place: str) -> None:
+    check_raised(cluster, place, "-p", "2")
+
+
+@pytest.mark.parametrize("place", ["map", "key", "source", "sink"])
+@pytest.mark.slow
+def test_user_functions_that_raise_in_slots(run: Commands, place: str) -> None:
+    check_raised(run, place, "-t", "local", "-p", "2")
+
+
+def test_a_stop_iteration_does_not_end_the_records_quietly(run: Commands) -> None:
+    run.write("job.py", BEGIN + RAISING)
+    primary = run.flow("run", "-t", "local", "job.py", "stop").told("in operator Map")
+    assert primary.endswith("StopIteration")
+
+
+def test_a_program_started_by_itself_shows_the_same(run: Commands) -> None:
+    run.write("job.py", BEGIN + RAISING)
+    done = run(sys.executable, "job.py", "map")
+    assert done.told(f'job.py", line {LINE}, in boom').endswith("ValueError: boom in map")
+
+
+def test_verbose_shows_our_own_frames_too(run: Commands) -> None:
+    run.write("job.py", BEGIN + RAISING)
+    done = run.flow("run", "-v", "-t", "local", "job.py", "map")
+    assert done.code == 1
+    assert "flowyarn_engine" in done.err
+
+
+# ------------------------------------------------------------------------------------ shipping
+
+
+def test_modules_of_the_same_name_stay_with_their_jobs(cluster: Commands) -> None:
+    program = """
+    import lib
+    with env.from_collection([10]).map(lib.add).execute_and_collect() as found:
+        print("result", list(found))
+    """
+    for name, value in (("one", 1), ("two", 2)):
+        cluster.write(f"{name}/lib.py", f"def add(n):\n    return n + {value}\n")
+        cluster.write(f"{name}/__main__.py", BEGIN + textwrap.dedent(program))
+        done = cluster.flow("run", name)
+        assert f"result [{10 + value}]" in done.out, done
+
+
+def test_a_module_that_did_not_travel_is_named(cluster: Commands) -> None:
+    cluster.write("elsewhere/beside.py", "def inc(n):\n    return n + 1\n")
+    text = """
+    sys.path.insert(0, "elsewhere")
+    import importlib
+    env.from_collection([1]).map(lambda n: importlib.import_module("beside").inc(n)).print()
+    env.execute()
+    """
+    done = cluster.job(text)
+    primary = done.told("Hint: ", "-pyfs")
+    assert primary.endswith("ModuleNotFoundError: No module named 'beside'")

@@ -1,0 +1,269 @@
+"""Aggregates, GROUP BY, CSV and Parquet make no Python call of ours per record, on either face.
+
+Python calls into flowyarn are counted while a job runs in this thread, on few and on many records.
+Batches are as large as they get, whatever else the machine does: what is done once a batch then
+vanishes beside a call a record.
+"""
+
+from __future__ import annotations
+
+import itertools
+import random
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from types import FrameType
+from typing import Any, NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute
+import pyarrow.csv
+import pyarrow.parquet
+import pytest
+
+import flowyarn
+import flowyarn_engine
+from flowyarn.common import Configuration, Row, Types, WatermarkStrategy
+from flowyarn.datastream import DataStream, StreamExecutionEnvironment
+from flowyarn.datastream.connectors.file_system import FileSource
+from flowyarn.datastream.formats.csv import CsvReaderFormat, CsvSchema
+from flowyarn.datastream.formats.parquet import ParquetColumnarRowInputFormat
+from flowyarn.datastream.functions import (
+    FilterFunction,
+    FlatMapFunction,
+    MapFunction,
+    RuntimeContext,
+)
+from flowyarn.io import number_seq
+from flowyarn.io.discard import DiscardingSink
+from flowyarn.records.values import all_immutable
+from flowyarn.system.clock import SystemClock
+from flowyarn.table import StreamTableEnvironment
+from flowyarn_engine.network import buffer_debloater
+from flowyarn_engine.operators.functions import function_operator
+from flowyarn_engine.taskmanager.task import single_record_budget
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
+
+FEW, MANY = 50_000, 300_000
+#: Work per batch adds up to 0.01 (CSV is read in blocks of 1 MiB), and thread scheduling varies
+#: that by about 0.001. A single call per record adds 1.
+CALLS_PER_RECORD_MAX = 0.02
+
+#: The time a batch may take, and the rows it may have: none is cut for being slow.
+LARGE_BATCHES = {"task.time-slice": "100 s", "task.sub-batch.rows": "100000"}
+
+NAMES = ["id", "amount", "temperature"]
+TYPES = [Types.STRING(), Types.LONG(), Types.DOUBLE()]
+OURS = tuple(str(Path(list(one.__path__)[0])) for one in (flowyarn, flowyarn_engine))
+
+
+def table(rows: int) -> pa.Table:
+    rng = random.Random(rows)
+    ids = pa.array([f"sensor_{i}" for i in range(200)])
+    picked = pa.array([rng.randrange(200) for _ in range(rows)])
+    amounts = pa.array([rng.randrange(1000) for _ in range(rows)])
+    return pa.table([ids.take(picked), amounts, pa.compute.divide(amounts, 10.0)], names=NAMES)
+
+
+def csv_source(folder: Path, rows: int) -> FileSource:
+    path = folder / f"{rows}.csv"
+    pa.csv.write_csv(table(rows), path, pa.csv.WriteOptions(include_header=False))
+    schema = CsvSchema.builder().add_string_column("id").add_number_column("amount", TYPES[1])
+    schema.add_number_column("temperature", TYPES[2])
+    readings = CsvReaderFormat.for_schema(schema.build())
+    return FileSource.for_record_stream_format(readings, str(path)).build()
+
+
+def parquet_source(folder: Path, rows: int) -> FileSource:
+    path = folder / f"{rows}.parquet"
+    pa.parquet.write_table(table(rows), path)
+    parquet = ParquetColumnarRowInputFormat(Types.ROW_NAMED(NAMES, TYPES), batch_size=65_536)
+    return FileSource.for_bulk_file_format(parquet, str(path)).build()
+
+
+@pytest.fixture(autouse=True)
+def large_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """What a source or a flat_map makes comes in large chunks too, for the same reason; as much may
+    wait for a task, which is slow while its calls are counted. None is given singly because of
+    that (`taskmanager.caution`)."""
+    monkeypatch.setattr(number_seq, "BLOCK_ROWS", 100_000)
+    monkeypatch.setattr(function_operator, "CHUNK_ROWS_MAX", 100_000)
+    monkeypatch.setattr(buffer_debloater, "HELD_S", 100.0)
+    monkeypatch.setattr(single_record_budget, "FIRST_S", 0.0)
+    monkeypatch.setattr(single_record_budget, "CREDIT_S_MAX", 0.0)
+
+
+@pytest.fixture(autouse=True)
+def simulated_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Advance the tasks' clocks by one microsecond per reading, independently of real time.
+
+    Metric reports, time slices, buffer timeouts and adaptive batch sizes depend on elapsed time.
+    With real clocks, a slow machine adds calls in proportion to the number of records.
+    """
+    microseconds = itertools.count()
+    monkeypatch.setattr(time, "perf_counter", lambda: next(microseconds) / 1e6)
+    monkeypatch.setattr(SystemClock, "monotonic_ms", lambda self: next(microseconds) / 1e3)
+
+
+def environment(*, reuse_objects: bool = False) -> StreamExecutionEnvironment:
+    configuration = Configuration()
+    configuration.set_boolean("pipeline.object-reuse", reuse_objects)
+    for key, value in LARGE_BATCHES.items():
+        configuration.set_string(key, value)
+    env = StreamExecutionEnvironment.get_execution_environment(configuration)
+    env.set_parallelism(1)
+    return env
+
+
+def calls_of(stream: DataStream) -> Counter[str]:
+    """The Python calls into flowyarn while the job runs, by function."""
+    stream.sink_to(DiscardingSink())
+    calls: Counter[str] = Counter()
+
+    def count(frame: FrameType, event: str, argument: Any) -> None:
+        if event == "call" and frame.f_code.co_filename.startswith(OURS):
+            calls[f"{frame.f_code.co_filename}:{frame.f_code.co_qualname}"] += 1
+
+    before = sys.getprofile()
+    sys.setprofile(count)
+    try:
+        stream.get_execution_environment().execute()
+    finally:
+        sys.setprofile(before)
+    return calls
+
+
+def check(make: Callable[[int], DataStream]) -> None:
+    """Count the calls of a job on few and on many records: no more of the latter."""
+    calls_of(make(1000))  # imports, and what is done once
+    few, many = calls_of(make(FEW)), calls_of(make(MANY))
+    assert sum(few.values()) > 100, "the job did not run in this thread"
+    on_top = (sum(many.values()) - sum(few.values())) / (MANY - FEW)
+    assert on_top < CALLS_PER_RECORD_MAX, (many - few).most_common(10)
+
+
+@pytest.mark.parametrize("make_source", [csv_source, parquet_source])
+@pytest.mark.parametrize(
+    ("kind", "field"),
+    [("sum", "amount"), ("sum", "temperature"), ("min", "amount"), ("max", "temperature")],
+)
+def test_columns(tmp_path: Path, make_source, kind, field) -> None:
+    def make(rows: int) -> DataStream:
+        source = make_source(tmp_path, rows)
+        readings = environment().from_source(source, WatermarkStrategy.no_watermarks(), "readings")
+        pairs = readings.map_batches(
+            lambda batch: batch.select(["id", field]),
+            output_type=Types.ROW_NAMED(["id", field], [TYPES[0], TYPES[NAMES.index(field)]]),
+        )
+        keyed = pairs.key_by("id")
+        return {"sum": keyed.sum, "min": keyed.min, "max": keyed.max}[kind](field)
+
+    check(make)
+
+
+def test_group_by(tmp_path: Path) -> None:
+    """Nearly every record has another key: there is little to combine before they are counted."""
+
+    def make(rows: int) -> DataStream:
+        source, env = parquet_source(tmp_path, rows), environment()
+        tables = StreamTableEnvironment.create(env)
+        readings = env.from_source(source, WatermarkStrategy.no_watermarks(), "readings")
+        tables.create_temporary_view("readings", tables.from_data_stream(readings))
+        query = "SELECT id, amount, SUM(amount) AS total, COUNT(*) AS n FROM readings"
+        return tables.to_changelog_stream(tables.sql_query(f"{query} GROUP BY id, amount"))
+
+    check(make)
+
+
+class Reading(NamedTuple):
+    id: str
+    amount: int
+    temperature: float
+
+
+def anew(record: Any) -> Any:
+    """An equal record, made without a call of ours: what a function keeps would be copied."""
+    if type(record) is dict:
+        return dict(record)
+    if type(record) is not Row:
+        return record
+    made = Row.__new__(Row)
+    for name in ("_fields", "_row_kind", "_values"):
+        setattr(made, name, getattr(record, name))
+    return made
+
+
+def records(rows: int, make_record: Callable[[str, int, float], Any]) -> DataStream:
+    """A stream of records, each an object of its own; to copy those that can change takes calls."""
+    made = [make_record(f"sensor_{i % 200}", i, i / 10) for i in range(1000)]
+    env = environment(reuse_objects=not all_immutable(made))
+    return env.generate_sequence(1, rows).map(lambda i: anew(made[i % 1000]))
+
+
+ROWS: dict[str, Callable[[str, int, float], Any]] = {
+    "Row": lambda id, amount, temperature: Row(id=id, amount=amount, temperature=temperature),
+    "namedtuple": Reading,
+    "tuple": lambda *values: values,
+    "dict": lambda *values: dict(zip(NAMES, values, strict=True)),
+}
+
+
+@pytest.mark.parametrize("kind", ["sum", "max", "min_by"])
+@pytest.mark.parametrize("record", ROWS)
+def test_rows(record, kind) -> None:
+    fields = ("f0", "f1") if record == "tuple" else ("id", "amount")
+
+    def make(rows: int) -> DataStream:
+        keyed = records(rows, ROWS[record]).key_by(fields[0])
+        return getattr(keyed, kind)(fields[1])
+
+    check(make)
+
+
+@pytest.mark.parametrize("record", ["Row", "namedtuple"])
+def test_several_aggregates_and_key_fields(record) -> None:
+    def make(rows: int) -> DataStream:
+        keyed = records(rows, ROWS[record]).key_by("id", "temperature")
+        return keyed.aggregate([("sum", "amount"), ("avg", "temperature"), ("count", None)])
+
+    check(make)
+
+
+class Keyed(MapFunction, FilterFunction, FlatMapFunction):
+    """May use state, so it is told the key of every record."""
+
+    def open(self, runtime_context: RuntimeContext) -> None:
+        self.subtask = runtime_context.get_index_of_this_subtask()
+
+    def map(self, value):
+        return value
+
+    def filter(self, value):
+        return True
+
+    def flat_map(self, value):
+        return [value]
+
+
+@pytest.mark.parametrize("step", ["map", "filter", "flat_map"])
+@pytest.mark.parametrize("function", [Keyed(), None])
+def test_functions_on_keyed_streams(step, function) -> None:
+    called = getattr(Keyed(), step) if function is None else function
+
+    def make(rows: int) -> DataStream:
+        keyed = records(rows, ROWS["Row"]).key_by("id")
+        return getattr(keyed, step)(called)
+
+    check(make)
+
+
+def test_plain_functions() -> None:
+    def make(rows: int) -> DataStream:
+        stream = records(rows, ROWS["tuple"])
+        many = stream.map(lambda one: one).filter(bool).flat_map(lambda one: (one,))
+        return many.key_by(lambda one: one[0]).reduce(lambda one, other: other)
+
+    check(make)

@@ -1,0 +1,86 @@
+"""Tables in a real Jupyter kernel, in an environment of its own."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import sysconfig
+from pathlib import Path
+from typing import Any
+
+import pytest
+from deadline import DEADLINE_S
+
+pytestmark = [pytest.mark.integration, pytest.mark.external]
+
+HOME = Path(__file__).parents[3]
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "flowyarn"
+
+#: Runs the cells that it reads, stops one that takes longer than some seconds, and writes what they
+#: show.
+RUN = """
+import json, sys
+import nbformat
+from nbclient import NotebookClient
+
+cells = [nbformat.v4.new_code_cell(source) for source in json.load(sys.stdin)]
+notebook = nbformat.v4.new_notebook(cells=cells)
+# Only the unbounded query is meant to be interrupted.
+timeout = lambda cell: 8 if "GROUP BY" in cell.source else None
+NotebookClient(
+    notebook, timeout_func=timeout, interrupt_on_timeout=True, allow_errors=True
+).execute()
+print(json.dumps([cell.outputs for cell in cells]))
+"""
+
+CELLS = (
+    """
+from flowyarn.table import EnvironmentSettings, TableEnvironment
+tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
+tables.execute_sql("CREATE TABLE numbers (n INT) WITH ('connector' = 'datagen', "
+    "'rows-per-second' = '50', 'fields.n.min' = '1', 'fields.n.max' = '3')")
+""",
+    "tables.sql_query(\"SELECT 'x' AS x, 7 AS n\")",
+    "result = tables.execute_sql('SELECT n, COUNT(*) AS c FROM numbers GROUP BY n')\nresult",
+    "result.get_job_client().get_job_status().result().name",
+    "result",
+    "1\ntables.sql_query('SELECT missing FROM numbers')",
+)
+
+
+def kernel() -> Path:
+    """The Python of an environment with a Jupyter kernel, which is made once."""
+    python = CACHE / "notebook" / "bin" / "python"
+    if not (ready := CACHE / "notebook" / "ready").exists():
+        venv = (sys.executable, "-m", "venv", "--clear", str(CACHE / "notebook"))
+        subprocess.run(venv, check=True)
+        pip = (str(python), "-m", "pip", "install", "-q", "--disable-pip-version-check")
+        subprocess.run([*pip, "ipykernel", "nbclient"], check=True, timeout=300)
+        ready.touch()
+    return python
+
+
+def test_a_notebook() -> None:
+    path = os.pathsep.join(map(str, (HOME, HOME / "engine", sysconfig.get_path("purelib"))))
+    ran = subprocess.run(
+        [str(kernel()), "-c", RUN],
+        input=json.dumps(CELLS),
+        env={**os.environ, "PYTHONPATH": path},
+        capture_output=True,
+        text=True,
+        timeout=DEADLINE_S,
+        check=False,
+    )
+    assert ran.returncode == 0, ran.stderr[-3000:]
+    shown: list[list[Any]] = json.loads(ran.stdout)
+    _, [table], [stream], [status], [again], [error] = shown
+    assert "<td>x</td><td>7</td>" in "".join(table["data"]["text/html"])
+    # The cell was stopped, which ended the query; its rows can be seen again.
+    html = "".join(stream["data"]["text/html"])
+    assert html.count("<tr><td>") == 3 and "3 rows, stopped" in html
+    assert "CANCELED" in status["data"]["text/plain"]
+    assert "3 rows" in "".join(again["data"]["text/html"])
+    assert error["traceback"][0].startswith("error: there is no column 'missing'")
+    assert error["traceback"][-1].startswith("in line 2: tables.sql_query(")

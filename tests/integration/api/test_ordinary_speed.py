@@ -1,0 +1,33 @@
+"""Ordinary jobs stay about as fast as they were, measured in plain loops that do the same."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.slow
+
+HOME = Path(__file__).parents[3]
+
+
+@pytest.mark.extended
+def test_no_job_has_become_slower_by_half() -> None:
+    command = [sys.executable, str(HOME / "benchmarks" / "ordinary.py"), "--guard"]
+    done = subprocess.run(
+        [*command, "--records", "30000", "--rounds", "4"],
+        capture_output=True,
+        text=True,
+        timeout=280,
+    )
+    assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
+
+
+def test_their_answers_are_those_of_the_loops() -> None:
+    command = [sys.executable, str(HOME / "benchmarks" / "ordinary.py"), "--check"]
+    done = subprocess.run(
+        [*command, "--records", "2000"], capture_output=True, text=True, timeout=280
+    )
+    assert done.returncode == 0, done.stderr

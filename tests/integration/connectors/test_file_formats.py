@@ -1,0 +1,43 @@
+"""Files of every format, on local disk and in an object store (moto, which speaks S3)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import fsspec
+import pytest
+from file_format_cases import *  # noqa: F403
+from file_format_cases import CASES, check, write_compacted
+
+from flowyarn.io import filesystems as fs
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
+
+
+@pytest.fixture(params=["disk", "s3"])
+def folder_url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
+    if request.param == "disk":
+        return str(tmp_path)
+    return f"{request.getfixturevalue('bucket')}/{tmp_path.name}"
+
+
+@pytest.fixture
+def compacted_url(tmp_path: Path) -> str:
+    return str(tmp_path)
+
+
+def test_files_in_an_object_store_become_one(bucket: str) -> None:
+    write_compacted(CASES["parquet"], f"{bucket}/compacted")
+    check(CASES["parquet"], f"{bucket}/compacted")
+
+
+def test_what_others_write_to_an_object_store_is_seen(bucket: str) -> None:
+    """Tasks write, and the coordinator looks: nobody may rely on what he has seen before."""
+    folder = f"{bucket}/shared"
+    other, inside = fsspec.core.url_to_fs(folder, skip_instance_cache=True)
+    other.pipe(f"{inside}/a", b"1")
+    assert fs.names(folder) == ["a"]
+    other.pipe(f"{inside}/b", b"22")
+    assert fs.exists(f"{folder}/b")
+    assert fs.names(folder) == ["a", "b"]
+    assert [info.size for info in fs.list_files(folder)] == [1, 2]

@@ -1,0 +1,410 @@
+"""KafkaSource and FlinkKafkaConsumer on a real broker."""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from uuid import uuid4
+
+import pytest
+from deadline import DEADLINE_S
+from kafka_server import KafkaServer
+from processes import await_condition
+
+from flowyarn.common import RestartStrategies, SimpleStringSchema, Types, WatermarkStrategy
+from flowyarn.connectors.kafka.partitions import KafkaPartitionSplit
+from flowyarn.connectors.kafka.reader import KafkaReader, ReaderSettings
+from flowyarn.datastream import StreamExecutionEnvironment
+from flowyarn.datastream.connectors.base import InputStatus, SplitBatch
+from flowyarn.datastream.connectors.kafka import (
+    FlinkKafkaConsumer,
+    KafkaOffsetResetStrategy,
+    KafkaOffsetsInitializer,
+    KafkaRecordDeserializationSchema,
+    KafkaSource,
+    KafkaSourceBuilder,
+    KafkaTopicPartition,
+)
+from flowyarn.datastream.formats.json import JsonRowDeserializationSchema
+from flowyarn.errors import JobFailedError
+from flowyarn.io.discard import DiscardingSink
+from flowyarn_engine.metrics.registry import OperatorMetricGroup
+
+pytestmark = pytest.mark.integration
+
+Offsets = KafkaOffsetsInitializer
+
+
+def source_of(kafka: KafkaServer, *topics: str) -> KafkaSourceBuilder:
+    """All that is there now."""
+    builder = KafkaSource.builder().set_bootstrap_servers(kafka.address)
+    builder.set_value_only_deserializer(SimpleStringSchema()).set_bounded(Offsets.latest())
+    return builder.set_topics(*topics) if topics else builder
+
+
+def records_of(source: Any, parallelism: int = 1, take: int | None = None) -> list[Any]:
+    env = StreamExecutionEnvironment.get_execution_environment()
+    env.set_parallelism(parallelism)
+    if isinstance(source, KafkaSource):
+        stream = env.from_source(source, WatermarkStrategy.no_watermarks(), "kafka")
+    else:
+        stream = env.add_source(source)
+    with stream.execute_and_collect() as results:
+        return list(results) if take is None else [next(results) for _ in range(take)]
+
+
+@pytest.mark.parametrize("parallelism", [1, 2])
+def test_every_record_once_and_each_partition_in_order(
+    kafka: KafkaServer,
+    parallelism: int,
+) -> None:
+    topics = kafka.new_topic(3), kafka.new_topic(1)
+    for number in range(3):
+        kafka.write(topics[0], [f"{number}:{i}" for i in range(2500)], partition=number)
+    kafka.write(topics[1], [f"3:{i}" for i in range(10)])
+    found = records_of(source_of(kafka, *topics).build(), parallelism)
+    for number, count in enumerate([2500, 2500, 2500, 10]):
+        prefix = f"{number}:"
+        assert [one for one in found if one.startswith(prefix)] == [
+            f"{prefix}{i}" for i in range(count)
+        ]
+
+
+def test_where_reading_begins_and_ends(kafka: KafkaServer) -> None:
+    topic = kafka.new_topic(2)
+    for time_ms in (1000, 2000, 3000, 4000):
+        kafka.write(topic, [str(time_ms)], partition=0, timestamp=time_ms)
+    kafka.write(topic, ["other"], partition=1, timestamp=1)
+    first, second = KafkaTopicPartition(topic, 0), KafkaTopicPartition(topic, 1)
+
+    def read(builder: KafkaSourceBuilder) -> list[str]:
+        return sorted(records_of(builder.build()))
+
+    assert read(source_of(kafka, topic).set_starting_offsets(Offsets.latest())) == []
+    assert read(source_of(kafka, topic).set_starting_offsets(Offsets.timestamp(2500))) == [
+        "3000",
+        "4000",
+    ]
+    given = Offsets.offsets({first: 3})
+    assert read(source_of(kafka, topic).set_starting_offsets(given)) == ["4000", "other"]
+    ends = Offsets.offsets({first: 2, second: 0})
+    assert read(source_of(kafka, topic).set_bounded(ends)) == ["1000", "2000"]
+    assert read(source_of(kafka).set_partitions({second})) == ["other"]
+    assert read(source_of(kafka).set_topic_pattern(f"{topic[:-1]}.")) == sorted(
+        ["1000", "2000", "3000", "4000", "other"]
+    )
+
+    group = source_of(kafka, topic).set_group_id(f"group-{topic}")
+    with pytest.raises(JobFailedError, match="no committed offset for"):
+        read(group.set_starting_offsets(Offsets.committed_offsets()))
+    reset = Offsets.committed_offsets(KafkaOffsetResetStrategy.LATEST)
+    assert read(group.set_starting_offsets(reset)) == []
+
+
+def test_records_of_aborted_transactions_are_not_read(kafka: KafkaServer) -> None:
+    from confluent_kafka import Producer
+
+    topic = kafka.new_topic()
+    producer = Producer({"bootstrap.servers": kafka.address, "transactional.id": topic})
+    producer.init_transactions(20)
+    for value, end in (("yes", producer.commit_transaction), ("no", producer.abort_transaction)):
+        producer.begin_transaction()
+        producer.produce(topic, value)
+        producer.flush()
+        end(20)
+    # Behind the last record are marks of transactions: the end is found all the same.
+    assert records_of(source_of(kafka, topic).build()) == ["yes"]
+    dirty = source_of(kafka, topic).set_property("isolation.level", "read_uncommitted")
+    assert records_of(dirty.build()) == ["yes", "no"]
+
+
+def test_whole_messages(kafka: KafkaServer) -> None:
+    topic = kafka.new_topic()
+    headers = [("trace", b"1"), ("trace", None)]
+    kafka.write(topic, ["value"], key="key", timestamp=5, headers=headers)
+    kafka.write(topic, [None], key="gone", timestamp=6)
+    text = SimpleStringSchema()
+    whole = KafkaRecordDeserializationSchema.whole_record(text, text)
+    assert records_of(source_of(kafka, topic).set_deserializer(whole).build()) == [
+        ("key", "value", topic, 0, 0, 5, headers),
+        ("gone", None, topic, 0, 1, 6, ()),
+    ]
+    pairs = KafkaRecordDeserializationSchema.key_and_value(text, text)
+    assert records_of(source_of(kafka, topic).set_deserializer(pairs).build()) == [
+        ("key", "value"),
+        ("gone", None),
+    ]
+    assert records_of(source_of(kafka, topic).build()) == ["value"]
+
+
+def test_new_partitions_and_topics_are_found(kafka: KafkaServer) -> None:
+    from confluent_kafka.admin import NewPartitions
+
+    topic = kafka.new_topic()
+    kafka.write(topic, ["a"])
+    source = (
+        KafkaSource.builder()
+        .set_bootstrap_servers(kafka.address)
+        .set_value_only_deserializer(SimpleStringSchema())
+        .set_topics(topic)
+        .set_property("partition.discovery.interval.ms", "200")
+        .build()
+    )
+    env = StreamExecutionEnvironment.get_execution_environment()
+    env.set_parallelism(1)
+    stream = env.from_source(source, WatermarkStrategy.no_watermarks(), "kafka")
+    with stream.execute_and_collect() as results:
+        assert next(results) == "a"
+        kafka.admin.create_partitions([NewPartitions(topic, 2)])[topic].result(DEADLINE_S)
+        kafka.write(topic, ["b"], partition=1)
+        assert next(results) == "b"
+
+
+def test_the_old_consumer(kafka: KafkaServer) -> None:
+    topic = kafka.new_topic()
+    kafka.write(topic, ["a", "b"])
+    properties = {
+        "bootstrap.servers": kafka.address,
+        "group.id": f"group-{topic}",
+        "auto.commit.interval.ms": "100",
+        "key.deserializer": "org.apache.kafka.common.serialization.StringDeserializer",
+    }
+    consumer = FlinkKafkaConsumer(topic, SimpleStringSchema(), properties)
+    consumer.set_start_from_earliest()
+    assert records_of(consumer, take=2) == ["a", "b"]
+    assert kafka.committed(f"group-{topic}", topic) == [2]
+    kafka.write(topic, ["c"])
+    assert records_of(FlinkKafkaConsumer(topic, SimpleStringSchema(), properties), take=1) == ["c"]
+
+
+def test_tls_and_a_password(kafka: KafkaServer) -> None:
+    topic = kafka.new_topic()
+    kafka.write(topic, ["a"])
+    # As Java's programs write it.
+    java = {
+        "bootstrap.servers": kafka.secure["bootstrap.servers"],
+        "security.protocol": "SASL_SSL",
+        "sasl.mechanism": "SCRAM-SHA-512",
+        "sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required "
+        f'username="flow" password="{kafka.password}";',
+        "ssl.truststore.type": "PEM",
+        "ssl.truststore.location": kafka.secure["ssl.ca.location"],
+    }
+    for properties in (java, kafka.secure, {**kafka.secure, "sasl.mechanism": "PLAIN"}):
+        assert records_of(source_of(kafka, topic).set_properties(properties).build()) == ["a"]
+
+
+def test_what_is_wrong_is_said(kafka: KafkaServer) -> None:
+    topic = kafka.new_topic()
+
+    def message(builder: KafkaSourceBuilder) -> str:
+        with pytest.raises(JobFailedError) as raised:
+            records_of(builder.build())
+        return str(raised.value)
+
+    assert f"there is no topic {topic}x in Kafka at 127" in message(source_of(kafka, f"{topic}x"))
+    missing = {KafkaTopicPartition(topic, 7)}
+    assert f"no partition {topic}-7" in message(source_of(kafka).set_partitions(missing))
+
+    nobody = source_of(kafka, topic).set_bootstrap_servers("127.0.0.1:1")
+    said = message(nobody.set_property("default.api.timeout.ms", "500"))
+    assert "Kafka at 127.0.0.1:1 cannot be reached" in said and "Connection refused" in said
+
+    wrong = {**kafka.secure, "sasl.password": "wrong"}
+    said = message(source_of(kafka, topic).set_properties(wrong))
+    assert "refuses the user flow" in said and "sasl.password" in said
+
+    said = message(source_of(kafka, topic).set_properties({**kafka.secure, "ssl.ca.location": ""}))
+    assert "there is no TLS connection" in said and "ssl.ca.location" in said
+    assert "no.such.property" in message(
+        source_of(kafka, topic).set_property("no.such.property", "1")
+    )
+
+
+def test_a_deleted_offset_is_no_silent_jump(kafka: KafkaServer) -> None:
+    from confluent_kafka import TopicPartition
+
+    topic = kafka.new_topic()
+    kafka.write(topic, map(str, range(20)))
+    [done] = kafka.admin.delete_records([TopicPartition(topic, 0, 12)]).values()
+    done.result(DEADLINE_S)
+    begin = Offsets.offsets({KafkaTopicPartition(topic, 0): 5})
+    with pytest.raises(JobFailedError, match="offset 5 of .* is not there any more: 7 records are"):
+        records_of(source_of(kafka, topic).set_starting_offsets(begin).build())
+
+
+def test_each_record_counts_once_though_slots_are_killed(
+    kafka: KafkaServer,
+    start_cluster: Callable[..., Any],
+    tmp_path: Path,
+) -> None:
+    topic, count = kafka.new_topic(3), 1000
+    for number in range(3):
+        kafka.write(topic, [f"{number}:{i}" for i in range(count)], partition=number)
+
+    def kills_its_slot(value: str) -> str:
+        time.sleep(0.0005)
+        tried = tmp_path / value
+        if value in ("0:400", "1:800") and not tried.exists():
+            tried.touch()
+            os.kill(os.getpid(), signal.SIGKILL)
+        return value
+
+    env = start_cluster(task_managers=1, slots=2).environment()
+    env.set_parallelism(2)
+    env.enable_checkpointing(50)
+    env.set_restart_strategy(RestartStrategies.fixed_delay_restart(5, 50))
+    source = source_of(kafka, topic).set_group_id(topic).build()
+    stream = env.from_source(source, WatermarkStrategy.no_watermarks(), "kafka")
+    with stream.map(kills_its_slot).execute_and_collect() as results:
+        found = list(results)
+    assert len(list(tmp_path.iterdir())) == 2
+    assert sorted(found) == sorted(f"{number}:{i}" for number in range(3) for i in range(count))
+    # The group's offsets follow the checkpoints.
+    assert max(kafka.committed(topic, topic, 3)) > 0
+
+
+def test_how_far_a_job_is_can_be_seen(
+    kafka: KafkaServer, start_cluster: Callable[..., Any]
+) -> None:
+    topic = kafka.new_topic()
+    kafka.write(topic, ['{"a": 1}', "{", '{"a": 3}'])
+    row = Types.ROW_NAMED(["a"], [Types.INT()])
+    schema = JsonRowDeserializationSchema.builder().type_info(row).build()
+    builder = KafkaSource.builder().set_bootstrap_servers(kafka.address).set_topics(topic)
+    builder.set_group_id(topic).set_value_only_deserializer(schema).skip_unreadable_records()
+    env = start_cluster(task_managers=1, slots=1).environment(1)
+    env.enable_checkpointing(50)
+    stream = env.from_source(builder.build(), WatermarkStrategy.no_watermarks(), "kafka")
+    stream.sink_to(DiscardingSink())
+    client = env.execute_async()
+    wanted = {
+        "numRecordsInErrors": "1",
+        "pendingRecords": "0",
+        f"KafkaSourceReader.topic.{topic}.partition.0.currentOffset": "2",
+        f"KafkaSourceReader.topic.{topic}.partition.0.committedOffset": "3",
+    }
+
+    def shown() -> dict[str, str]:
+        job = f"/jobs/{client.get_job_id()}"
+        [vertex] = client._rest.get(job)["vertices"]
+        names = [f"0.Source__kafka.{name}" for name in wanted]
+        path = f"{job}/vertices/{vertex['id']}/metrics?get={','.join(names)}"
+        return {one["id"].partition("kafka.")[2]: one["value"] for one in client._rest.get(path)}
+
+    await_condition(lambda: shown() == wanted)
+    client.cancel().result()
+
+
+def test_a_broker_that_is_killed_is_waited_for(kafka: KafkaServer) -> None:
+    topic = kafka.new_topic()
+    kafka.write(topic, ["a"])
+    source = (
+        KafkaSource.builder()
+        .set_bootstrap_servers(kafka.address)
+        .set_value_only_deserializer(SimpleStringSchema())
+        .set_topics(topic)
+        .set_property("partition.discovery.interval.ms", "100")
+        .build()
+    )
+    env = StreamExecutionEnvironment.get_execution_environment()
+    env.set_parallelism(1)
+    stream = env.from_source(source, WatermarkStrategy.no_watermarks(), "kafka")
+    with stream.execute_and_collect() as results:
+        assert next(results) == "a"
+        kafka.kill()
+        kafka.start()
+        kafka.write(topic, ["b"])
+        assert next(results) == "b"
+
+
+def test_the_old_consumer_with_checkpoints(kafka: KafkaServer) -> None:
+    topic = kafka.new_topic()
+    kafka.write(topic, ["a"])
+    properties = {
+        "bootstrap.servers": kafka.address,
+        "group.id": topic,
+        "auto.commit.interval.ms": "1",
+        "auto.offset.reset": "earliest",
+    }
+    consumer = FlinkKafkaConsumer([topic], SimpleStringSchema(), properties)
+    consumer.set_commit_offsets_on_checkpoints(False)
+    env = StreamExecutionEnvironment.get_execution_environment()
+    env.set_parallelism(1)
+    env.enable_checkpointing(10)
+    with env.add_source(consumer).execute_and_collect() as results:
+        assert next(results) == "a"  # shown by a checkpoint
+    assert kafka.committed(topic, topic) == [-1001]
+    consumer.set_commit_offsets_on_checkpoints(True)
+    with env.add_source(consumer).execute_and_collect() as results:
+        assert next(results) == "a"
+        await_condition(lambda: kafka.committed(topic, topic) == [1])
+
+
+def test_what_the_user_may_not_do_is_said(kafka: KafkaServer) -> None:
+    from confluent_kafka.admin import (
+        AclBinding,
+        AclOperation,
+        AclPermissionType,
+        ResourcePatternType,
+        ResourceType,
+    )
+
+    def allow_others(kind: Any, name: str) -> None:
+        pattern, who = ResourcePatternType.LITERAL, "User:other"
+        allow = AclPermissionType.ALLOW
+        acl = AclBinding(kind, name, pattern, who, "*", AclOperation.ALL, allow)
+        kafka.admin.create_acls([acl])[acl].result(DEADLINE_S)
+
+    topic, group = kafka.new_topic(), f"group-{uuid4()}"
+    kafka.write(topic, ["a"])
+    builder = source_of(kafka, topic).set_properties(kafka.secure).set_group_id(group)
+    allow_others(ResourceType.GROUP, group)
+    assert records_of(builder.build()) == ["a"]  # reading needs no group
+    builder.set_starting_offsets(Offsets.committed_offsets(KafkaOffsetResetStrategy.EARLIEST))
+    with pytest.raises(JobFailedError, match=f"to read group {group}(?s:.*)READ on the group"):
+        records_of(builder.build())
+    allow_others(ResourceType.TOPIC, topic)
+    with pytest.raises(JobFailedError, match=f"to read topic {topic}(?s:.*)READ and DESCRIBE"):
+        records_of(builder.build())
+
+
+def test_paused_partitions_lose_nothing(kafka: KafkaServer) -> None:
+    topic, count = kafka.new_topic(2), 20_000
+    for number in range(2):
+        kafka.write(topic, map(str, range(count)), partition=number)
+    woken = threading.Event()
+    context: Any = SimpleNamespace(
+        rows_wanted=True,
+        columns_wanted=False,
+        wake=woken.set,
+        metric_group=OperatorMetricGroup(),
+    )
+    settings = ReaderSettings({"bootstrap.servers": kafka.address})
+    schema = KafkaRecordDeserializationSchema.value_only(SimpleStringSchema())
+    reader = KafkaReader(context, schema, settings)
+    reader.add_splits([KafkaPartitionSplit(topic, number, 0, count) for number in range(2)])
+    reader.start()
+    found: dict[str, list[str]] = {f"{topic}-0": [], f"{topic}-1": []}
+    first, second = found
+    paused, pauses = False, 0
+    while sum(map(len, found.values())) < 2 * count:
+        polled = reader.poll_next(300)
+        if isinstance(polled, SplitBatch) and polled.batch is not None:
+            found[polled.split_id] += polled.batch.rows()
+            wanted = len(found[first]) > len(found[second]) + 500
+            if wanted != paused:
+                paused, pauses = wanted, pauses + wanted
+                reader.pause_or_resume_splits(*([[first], []] if paused else [[], [first]]))
+        elif polled is InputStatus.NOTHING_AVAILABLE:
+            assert woken.wait(DEADLINE_S)
+            woken.clear()
+    reader.close()
+    assert pauses
+    assert found[first] == found[second] == list(map(str, range(count)))

@@ -1,0 +1,284 @@
+"""What differs between the Metastores of Hive 2.3, 3.1 and 4.0, with Kerberos and without."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+from deadline import DEADLINE_S
+from hive import MetastoreServer, running_metastore
+from iceberg import SCHEMA, commit_at_once, ids
+from ports import free_port
+from processes import await_condition
+from services import service_folder
+
+from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
+from flowyarn.connectors.iceberg.committer import IcebergCommitter
+from flowyarn.errors import AuthenticationError, ClusterUnreachableError, FlowyarnError
+from flowyarn.hadoop.metastore import locks
+from flowyarn.hadoop.metastore.client import Metastore, MetastoreSettings
+from flowyarn.hadoop.metastore.locks import TableLock, TableLockedError
+from flowyarn.hadoop.metastore.tokens import new_token
+from flowyarn.hadoop.security.gssapi import Keytab
+from flowyarn.hadoop.security.tokens import FILE_VARIABLE, Credentials, Token
+from flowyarn.table import EnvironmentSettings, TableEnvironment
+from flowyarn_engine.entrypoint.yarn.metastore_token import keep_metastore_token
+
+pytestmark = [
+    pytest.mark.integration,
+    pytest.mark.external,
+    pytest.mark.filterwarnings("ignore::DeprecationWarning:pyiceberg"),
+]
+
+VERSIONS = ("2.3.9", "3.1.3", "4.0.1")
+#: How long a token lasts that nobody renews.
+TOKEN_S = 8
+#: Other files have 3.1.3. Each of the two others is in CI once.
+IN_CI = (("2.3.9", False), ("4.0.1", True))
+SERVERS = [
+    pytest.param(
+        (version, has_kerberos),
+        id=f"{version}-{'kerberos' if has_kerberos else 'plain'}",
+        marks=() if (version, has_kerberos) in IN_CI else pytest.mark.extended,
+    )
+    for version in VERSIONS
+    for has_kerberos in (False, True)
+]
+ASKING = """
+from flowyarn.hadoop.metastore.client import Metastore, MetastoreSettings
+Metastore(MetastoreSettings.of()).databases()
+"""
+
+
+@pytest.fixture(scope="module", params=SERVERS)
+def server(request: pytest.FixtureRequest) -> Iterator[MetastoreServer]:
+    """Where it wants a ticket, this process has one."""
+    version, has_kerberos = request.param
+    settings = {"HIVE_VERSION": version, "HIVE_TOKEN_SECONDS": str(TOKEN_S)}
+    with running_metastore(has_kerberos, **settings) as made, pytest.MonkeyPatch.context() as patch:
+        if has_kerberos:
+            patch.setenv("KRB5_CONFIG", str(made.realm / "krb5.conf"))
+            patch.setenv("KRB5CCNAME", f"FILE:{made.folder}/tickets")
+            subprocess.run(["kinit", "-kt", str(made.realm / "flow.keytab"), "flow"], check=True)
+        yield made
+
+
+@pytest.fixture
+def folder() -> Iterator[Path]:
+    """A folder for tables, in which the server may make others."""
+    with service_folder() as path:
+        path.chmod(0o777)
+        yield path
+
+
+def session(server: MetastoreServer) -> TableEnvironment:
+    """One in the catalog `hive`, which has the catalog `lake` of Iceberg tables, too."""
+    tables = TableEnvironment.create(EnvironmentSettings.in_batch_mode())
+    for name, kind in (("lake", "iceberg"), ("hive", "hive")):
+        place = f"'hive-conf-dir' = '{server.conf_dir}'"
+        tables.execute_sql(f"CREATE CATALOG {name} WITH ('type' = '{kind}', {place})")
+    tables.use_catalog("hive")
+    return tables
+
+
+def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
+    with tables.execute_sql(query).collect() as result:
+        return sorted([tuple(row) for row in result], key=repr)
+
+
+def test_it_listens_on_loopback_only(server: MetastoreServer) -> None:
+    assert server.hosts == {"127.0.0.1"}
+
+
+def test_partitions_are_written_and_found_by_a_filter(
+    server: MetastoreServer, folder: Path
+) -> None:
+    database, tables = server.new_database(folder), session(server)
+    tables.use_database(database)
+    tables.execute_sql(
+        "CREATE TABLE t (id INT, k STRING, n INT, d DATE) PARTITIONED BY (k, n, d) "
+        "WITH ('connector' = 'hive')"
+    )
+    values = [f"({n}, 'k{n}', {n}, DATE '2026-01-{n:02}')" for n in (2, 9, 10)]
+    values += ["(0, NULL, NULL, NULL)", "(1, '10:00 ü/%', 1, DATE '2026-01-01')"]
+    for _ in range(2):  # the second time all partitions are known
+        tables.execute_sql(f"INSERT INTO t VALUES {', '.join(values)}").wait()
+    assert len(server.client.partitions(database, "t")) == 5
+    assert rows(tables, "SELECT k FROM t WHERE n = 1") == [("10:00 ü/%",)] * 2
+    assert rows(tables, "SELECT id FROM t WHERE n IS NULL") == [(0,), (0,)]
+    # A query that looks at this partition fails.
+    for file in (folder / "t" / "k=k2").rglob("part-*"):
+        file.write_text("no Parquet")
+    with pytest.raises(FlowyarnError, match="cannot be read as Parquet"):
+        rows(tables, "SELECT id FROM t")
+    for condition in (
+        "k IN ('k9', 'k10')",
+        "n > 2",
+        "n <> 2 AND n <> 1",
+        "d >= DATE '2026-01-09'",
+        "n = 9 OR d = DATE '2026-01-10'",
+    ):
+        found = rows(tables, f"SELECT id FROM t WHERE {condition}")
+        assert found == [(10,), (10,), (9,), (9,)], condition
+
+
+def test_tables_are_made_changed_and_dropped(server: MetastoreServer, folder: Path) -> None:
+    tables = session(server)
+    run = tables.execute_sql
+    run(f"CREATE DATABASE made WITH ('hive.database.location-uri' = 'file:{folder}')")
+    run("USE made")
+    run("CREATE TABLE own (id INT) WITH ('connector' = 'hive', 'format' = 'orc')")
+    run(f"CREATE TABLE lent (id INT) WITH ('connector' = 'hive', 'path' = 'file:{folder}/x')")
+    with pytest.raises(FlowyarnError, match="already"):
+        run("CREATE TABLE own (id INT) WITH ('connector' = 'hive')")
+    for name in ("own", "lent"):
+        run(f"INSERT INTO {name} VALUES (1)").wait()
+        run(f"ALTER TABLE {name} ADD note STRING")
+        run(f"ALTER TABLE {name} RENAME TO {name}2")
+        run(f"INSERT INTO {name}2 VALUES (2, 'b')").wait()
+        assert rows(session(server), f"SELECT * FROM made.{name}2") == [(1, None), (2, "b")]
+    assert tables.list_tables() == ["lent2", "own2"]
+    run("DROP TABLE own2")
+    run("DROP TABLE lent2")
+    assert [one.name for one in folder.iterdir()] == ["x"], "files go unless 'path' named them"
+    run("CREATE TABLE last (id INT) WITH ('connector' = 'hive')")
+    run("USE `default`")
+    run("DROP DATABASE made CASCADE")
+    assert "made" not in server.client.databases()
+
+
+def test_flinks_tables_are_kept(server: MetastoreServer, folder: Path) -> None:
+    database, tables = server.new_database(folder), session(server)
+    tables.use_database(database)
+    tables.execute_sql(
+        "CREATE TABLE t (id INT, twice AS id * 2) "
+        f"WITH ('connector' = 'filesystem', 'format' = 'csv', 'path' = '{folder}/lines')"
+    )
+    tables.execute_sql("ALTER TABLE t SET ('csv.field-delimiter' = ';')")
+    tables.execute_sql("ALTER TABLE t RENAME TO u")
+    tables.execute_sql("INSERT INTO u VALUES (1), (2)").wait()
+    assert rows(session(server), f"SELECT * FROM {database}.u") == [(1, 2), (2, 4)]
+    kept = server.client.table(database, "u")
+    assert kept is not None and (kept.parameters or {})["flink.csv.field-delimiter"] == ";"
+    tables.execute_sql("DROP TABLE u")
+    assert server.client.tables(database) == []
+
+
+def test_iceberg_tables_are_made_changed_and_dropped(server: MetastoreServer, folder: Path) -> None:
+    database, tables = server.new_database(folder), session(server)
+    run = tables.execute_sql
+    run(f"CREATE TABLE {database}.plain (id INT) WITH ('connector' = 'hive')")
+    run(f"USE lake.{database}")
+    run("CREATE TABLE t (id BIGINT, old STRING, k INT) PARTITIONED BY (k)")
+    run("INSERT INTO t VALUES (1, 'x', 1)").wait()
+    run("ALTER TABLE t ADD more DOUBLE")
+    # Hive's own tables could not bear this: it knows columns by their positions.
+    run("ALTER TABLE t DROP old")
+    known = server.client.table(database, "t")
+    assert known is not None and known.storage is not None
+    assert [one.name for one in known.storage.columns or ()] == ["id", "k", "more"]
+    run("ALTER TABLE t RENAME TO u")
+    run("INSERT INTO u VALUES (2, 2, 0.5)").wait()
+    assert tables.list_tables() == ["u"]
+    assert rows(tables, f"SELECT * FROM hive.{database}.u") == [(1, 1, None), (2, 2, 0.5)]
+    run("DROP TABLE u")
+    assert server.client.tables(database) == ["plain"]
+    assert len([*folder.rglob("*.parquet")]) == 2
+
+
+def test_committers_wait_for_each_other(server: MetastoreServer, folder: Path) -> None:
+    catalog = CatalogLoader("lake", {"hive-conf-dir": server.conf_dir})
+    loader = TableLoader(catalog, server.new_database(folder), "orders")
+    catalog.load().create_table((loader.database, loader.table), SCHEMA)
+    files = commit_at_once(loader, ["a", "a", "b", "c"], 4)
+    assert not IcebergCommitter(loader).commit(files)
+    assert ids(loader) == sorted([1, 2, 3, 4] * 3)
+
+
+def test_only_locks_of_the_dead_are_taken_away(
+    server: MetastoreServer, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, value in {"_DEAD_MS": 2_000, "_HEARTBEAT_S": 0.2, "_WAIT_MAX_S": 3.0}.items():
+        monkeypatch.setattr(locks, name, value)
+    database = server.new_database(folder)
+    first, second, third = [
+        TableLock(Metastore(server.client.settings), database, "t") for _ in range(3)
+    ]
+    with first:
+        with pytest.raises(TableLockedError, match=r"is locked by .* \(flowyarn\)"):
+            second.__enter__()
+        first._released.set()  # no heartbeat any more: it was killed
+        monkeypatch.setattr(locks, "_WAIT_MAX_S", 20.0)
+        with third, pytest.raises(TableLockedError, match="was taken away"):
+            first.check()
+
+
+def test_dead_servers_are_passed_over(server: MetastoreServer) -> None:
+    """The first has no port open. The second hangs up, as a proxy before a dead server does."""
+    with socket.create_server(("127.0.0.1", 0)) as proxy, ThreadPoolExecutor() as threads:
+        proxy.settimeout(DEADLINE_S)
+        ports = free_port(), proxy.getsockname()[1], server.port
+        uris = [f"thrift://127.0.0.1:{port}" for port in ports]
+        threads.submit(lambda: [proxy.accept()[0].close() for _ in range(2)])
+        with pytest.raises(ClusterUnreachableError, match="no Hive Metastore answers"):
+            Metastore(MetastoreSettings.of(server.conf_dir, ",".join(uris[:2]))).databases()
+        client = Metastore(MetastoreSettings.of(server.conf_dir, ",".join(uris)))
+        assert "default" in client.databases()
+
+
+@pytest.mark.parametrize("has_keytab", [False, pytest.param(True, marks=pytest.mark.extended)])
+def test_a_token_ends_unless_the_job_manager_keeps_it_good(
+    has_keytab: bool,
+    request: pytest.FixtureRequest,
+    server: MetastoreServer,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    settings = server.client.settings
+    if not settings.principal:
+        pytest.skip("needs a Metastore with Kerberos")
+    if not has_keytab and "4.0.1" not in request.node.name:
+        reason = "Hive 2.3.9 and 3.1.3 answer a renewal with a later end, but do not store it"
+        request.applymarker(pytest.mark.xfail(reason=reason, raises=AuthenticationError))
+    kept = new_token(server.client, "flow")
+    keytab = Keytab(str(server.realm / "flow.keytab"), "flow", str(tmp_path / "of-keytab"))
+
+    def hand_out(tokens: Sequence[Token]) -> None:
+        (tmp_path / "new").write_bytes(Credentials(tuple(tokens)).to_bytes())
+        (tmp_path / "new").rename(tmp_path / "tokens")
+
+    def is_believed(token: Token) -> bool:
+        """Asked by another process: the tokens of this one are the JobManager's."""
+        (tmp_path / "asking").write_bytes(Credentials((token,)).to_bytes())
+        environ = {**os.environ, FILE_VARIABLE: str(tmp_path / "asking")}
+        done = subprocess.run([sys.executable, "-c", ASKING], env=environ, capture_output=True)
+        assert done.returncode == 0 or b"authentication with the Hive" in done.stderr, done.stderr
+        return done.returncode == 0
+
+    async def outlive_a_younger_token() -> None:
+        given = (keytab, hand_out) if has_keytab else (None, None)
+        keeping = asyncio.ensure_future(keep_metastore_token("flow", *given))
+        # Twice: one renewal at the start must not be enough.
+        for _ in range(2):
+            left_alone = new_token(server.client, "flow")
+            assert await asyncio.to_thread(is_believed, left_alone)
+            await asyncio.to_thread(
+                await_condition, lambda one=left_alone: not is_believed(one), 60, 1
+            )
+        assert "default" in Metastore(settings).databases()
+        keeping.cancel()
+
+    # As in a container: a token, and no ticket.
+    hand_out([kept])
+    monkeypatch.setenv(FILE_VARIABLE, str(tmp_path / "tokens"))
+    monkeypatch.setenv("KRB5CCNAME", f"FILE:{tmp_path}/none")
+    monkeypatch.setenv("HIVE_CONF_DIR", server.conf_dir)
+    asyncio.run(outlive_a_younger_token())

@@ -1,0 +1,379 @@
+"""Jobs that are ill say what is wrong with them, wherever one looks; healthy ones say nothing.
+
+They run embedded, where what the diagnosis takes for long can be made short.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import random
+import re
+import runpy
+import socket
+import sys
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import redirect_stdout
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+from deadline import DEADLINE_S
+from kafka_server import KafkaServer
+from processes import await_condition
+from prometheus_text import Samples
+
+from flowyarn.cli.main import flow
+from flowyarn.common import (
+    Configuration,
+    Duration,
+    Row,
+    Time,
+    Types,
+    WatermarkStrategy,
+)
+from flowyarn.common.serialization import SimpleStringSchema
+from flowyarn.common.watermark_strategy import TimestampAssigner
+from flowyarn.datastream import DataStream, StreamExecutionEnvironment
+from flowyarn.datastream.connectors.kafka import KafkaOffsetsInitializer, KafkaSource
+from flowyarn.datastream.functions import KeyedProcessFunction, SinkFunction, SourceFunction
+from flowyarn.datastream.state import ValueStateDescriptor
+from flowyarn.datastream.window import TumblingEventTimeWindows
+from flowyarn.table import Schema, StreamTableEnvironment
+from flowyarn_engine.jobmanager.jobmaster import diagnosis, metric_history
+from flowyarn_engine.rest.listener import RestServer
+from flowyarn_engine.rest.server import create_app
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
+
+EXAMPLES = Path(__file__).parents[3] / "examples"
+#: What is long here; tasks report twice a second.
+LONG_MS = 2500
+
+
+class Readings(SourceFunction):
+    """Gives (plant, now) until it is cancelled, at first; after `count` of them it is silent."""
+
+    def __init__(self, plant: str, count: float = float("inf")) -> None:
+        self.plant, self.count, self.runs = plant, count, True
+
+    def run(self, ctx: Any) -> None:
+        given = 0
+        while self.runs:
+            if given < self.count:
+                ctx.collect((self.plant, int(time.time() * 1000)))
+                given += 1
+            time.sleep(0.01)
+
+    def cancel(self) -> None:
+        self.runs = False
+
+
+class Clicks(SourceFunction):
+    """Gives more (page, 1) than anybody can take, nearly all of one page."""
+
+    def __init__(self) -> None:
+        self.runs = True
+
+    def run(self, ctx: Any) -> None:
+        numbers = random.Random(1)
+        while self.runs:
+            ctx.collect(("/home" if numbers.random() < 0.97 else f"/{numbers.randrange(500)}", 1))
+
+    def cancel(self) -> None:
+        self.runs = False
+
+
+class _At(TimestampAssigner):
+    def extract_timestamp(self, value: Any, record_timestamp: int) -> int:
+        return int(value[1])
+
+
+IN_TIME = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_assigner(_At())
+
+
+@dataclass(frozen=True)
+class Job:
+    """A job that runs, at the REST server that knows it."""
+
+    id: str
+    port: int
+
+    def __call__(self) -> dict[str, Any]:
+        """Its details."""
+        return self._get(f"/jobs/{self.id}")
+
+    def reports(self) -> tuple[str, ...]:
+        """What the overview, `flow list` and `flow info` say of it."""
+        [summary] = self._get("/jobs/overview")["jobs"]
+        overview = [f"{one['sentence']} {one['advice']}" for one in summary["diagnosis"]]
+        return " ".join(overview), self._flow("list"), self._flow("info", self.id)
+
+    def _get(self, path: str) -> dict[str, Any]:
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.port}{path}") as answer:
+            return dict(json.load(answer))
+
+    def _flow(self, *command: str) -> str:
+        with redirect_stdout(io.StringIO()) as out:
+            assert flow([*command, "-m", f"127.0.0.1:{self.port}"]) == 0
+        return out.getvalue()
+
+
+@pytest.fixture
+def start(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[StreamExecutionEnvironment], Job]]:
+    """Starts jobs."""
+    monkeypatch.setattr(diagnosis, "STANDS_STILL_MS", LONG_MS)
+    monkeypatch.setattr(diagnosis, "WAITS_MS", LONG_MS)
+    ends: list[Callable[[], object]] = []
+
+    def start(env: StreamExecutionEnvironment) -> Job:
+        client: Any = env.execute_async("job")
+        ends.append(lambda: client.cancel().result(DEADLINE_S))
+        cluster = client._cluster
+        listener = socket.create_server(("127.0.0.1", 0))
+        server = RestServer(
+            create_app(cluster.job_manager, Configuration(), token=None), [listener]
+        )
+
+        async def serve() -> None:
+            server.start()
+
+        cluster.call(serve())
+        ends.append(lambda: cluster.call(server.close()))
+        return Job(str(client.get_job_id()), listener.getsockname()[1])
+
+    yield start
+    for end in reversed(ends):
+        end()
+
+
+def environment(parallelism: int = 1) -> StreamExecutionEnvironment:
+    env = StreamExecutionEnvironment.create_local_environment(parallelism)
+    env.set_parallelism(parallelism)
+    env.configure(Configuration().set_string("heartbeat.interval", "100 ms"))
+    return env
+
+
+def latest(readings: DataStream) -> DataStream:
+    """The last reading of each plant in a window."""
+    windows = readings.key_by(lambda reading: reading[0]).window(
+        TumblingEventTimeWindows.of(Time.milliseconds(200))
+    )
+    return windows.reduce(lambda a, b: max(a, b))
+
+
+def finding_everywhere(job: Job, pattern: str = "") -> dict[str, Any]:
+    """Return the job's only finding once the REST API, the overview and the CLI report it.
+
+    Args:
+        pattern: A regular expression that the finding's sentence must match. The sentence can
+            change while the job's metrics settle.
+    """
+    findings: list[dict[str, Any]] = []
+
+    def is_reported() -> bool:
+        findings[:] = job()["diagnosis"]
+        if len(findings) != 1 or not re.match(pattern, findings[0]["sentence"]):
+            return False
+        # The numbers in the sentence change between requests.
+        prefix, advice = re.split(r"\d", findings[0]["sentence"])[0], findings[0]["advice"]
+        return all(prefix in report and advice in report for report in job.reports())
+
+    await_condition(is_reported, pause_s=0.05)
+    return findings[0]
+
+
+def stay_healthy(*jobs: Job) -> None:
+    """Let jobs work for so long that what is wrong with them would be told; nothing is."""
+
+    def works(job: Job) -> bool:
+        return any(vertex["metrics"]["write-records"] for vertex in job()["vertices"])
+
+    await_condition(lambda: all(map(works, jobs)))
+    until_s = time.monotonic() + 3 * LONG_MS / 1000
+
+    def have_run_long() -> bool:
+        assert [job()["diagnosis"] for job in jobs] == [[] for _ in jobs]
+        return time.monotonic() > until_s
+
+    await_condition(have_run_long, pause_s=0.05)
+
+
+def discard(stream: DataStream) -> None:
+    stream.filter(lambda record: False).print()
+
+
+@pytest.mark.parametrize("count", [0, 50])
+def test_windows_that_wait_for_a_silent_source(start: Any, count: int) -> None:
+    env = environment()
+    north = env.add_source(Readings("north"), "north")
+    south = env.add_source(Readings("south", count), "south")
+    both = [one.assign_timestamps_and_watermarks(IN_TIME) for one in (north, south)]
+    discard(latest(both[0].union(both[1])))
+    sentence = ".*it waits for Source: south.*, which gives no records$"
+    assert finding_everywhere(start(env), sentence)["rule"] == "event-time"
+
+
+def test_a_key_that_has_nearly_all_records(start: Any) -> None:
+    def score(click: Any) -> Any:
+        # Only the hot key is slow, so that its subtask is the busiest on a loaded machine too.
+        if click[0] == "/home":
+            time.sleep(0.005)
+        return click
+
+    env = environment(3)
+    clicks = env.add_source(Clicks(), "clicks").key_by(lambda click: click[0])
+    discard(clicks.map(score).name("score"))
+    skew = "score .*: subtask ./3 is .* of the records: most have one key, or few$"
+    assert finding_everywhere(start(env), skew)["rule"] == "bottleneck"
+
+
+def test_a_slow_sink(start: Any) -> None:
+    class Database(SinkFunction):
+        def invoke(self, value: Any, context: Any) -> None:
+            time.sleep(0.005)
+
+    env = environment()
+    invoices = env.add_source(Clicks(), "invoices").map(lambda invoice: invoice)
+    invoices.rebalance().add_sink(Database()).name("to database")
+    sentence = "Sink: to database holds up .*: subtask 1/1 is .*% busy, mostly with waiting"
+    assert finding_everywhere(start(env), sentence)["rule"] == "bottleneck"
+
+
+@pytest.mark.parametrize("window", ["TUMBLE", "HOP", "SESSION"])
+def test_a_query_that_drops_late_rows(
+    start: Any, monkeypatch: pytest.MonkeyPatch, window: str
+) -> None:
+    def now_and_then_old(reading: Any) -> Row:
+        return Row(reading[0], reading[1] - (60_000 if reading[1] % 3 == 0 else 0))
+
+    monkeypatch.setattr(diagnosis, "LATE_MS", LONG_MS)
+    env = environment()
+    tables = StreamTableEnvironment.create(env)
+    kind = Types.ROW_NAMED(["plant", "ms"], [Types.STRING(), Types.LONG()])
+    rows = env.add_source(Readings("north"), "north").map(now_and_then_old, kind)
+    schema = Schema.new_builder().column_by_expression("t", "TO_TIMESTAMP_LTZ(ms, 3)")
+    tables.create_temporary_view("readings", rows, schema.watermark("t", "t").build())
+    sizes = ", ".join(["INTERVAL '1' SECOND", "INTERVAL '2' SECOND"][: 1 + (window == "HOP")])
+    counts = tables.sql_query(f"SELECT COUNT(*) FROM readings GROUP BY plant, {window}(t, {sizes})")
+    discard(tables.to_data_stream(counts))
+    found = finding_everywhere(start(env))
+    assert found["rule"] == "late-records"
+    assert " drops records that come late: " in found["sentence"]
+
+
+def test_a_slot_whose_memory_is_limited_tells_how_much_it_occupies(start_cluster: Any) -> None:
+    options = "taskmanager.memory.process.size: 1 gb\nheartbeat.interval: 100 ms"
+    cluster = start_cluster(task_managers=1, slots=2, options=options)
+    env = cluster.environment(1)
+    discard(env.add_source(Readings("north"), "north"))
+    env.execute_async("readings")
+
+    def told(name: str) -> list[float]:
+        with urllib.request.urlopen(f"http://localhost:{cluster.rest_port}/metrics") as answer:
+            return Samples(answer.read().decode()).of(f"flink_taskmanager_job_task_{name}")
+
+    await_condition(lambda: told("slotMemoryUsed"), pause_s=0.05)
+    assert 10 << 20 < told("slotMemoryUsed")[0] < told("slotMemoryMax")[0] < 512 << 20
+
+
+def test_state_that_nobody_clears(start: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    class Remember(KeyedProcessFunction):
+        def open(self, runtime_context: Any) -> None:
+            self.last = runtime_context.get_state(ValueStateDescriptor("last", Types.STRING()))
+
+        def process_element(self, value: Any, ctx: Any) -> None:
+            self.last.update(str(value))
+
+    for module in (diagnosis, metric_history):
+        monkeypatch.setattr(module, "SIZES", 3)
+        monkeypatch.setattr(module, "SIZE_EVERY_MS", 500)
+    monkeypatch.setattr(diagnosis, "GROWN", 1)
+    monkeypatch.setattr(diagnosis, "GROWN_BYTES", 1)
+    env = environment()
+    env.enable_checkpointing(100)
+    readings = env.add_source(Readings("north"), "north")
+    discard(readings.key_by(lambda reading: reading[1]).process(Remember()))
+    found = finding_everywhere(start(env))
+    assert found["rule"] == "state-grows"
+
+
+def test_a_kafka_source_that_falls_behind(
+    start: Any, kafka: KafkaServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def score(click: str) -> str:
+        time.sleep(0.005)
+        return click
+
+    monkeypatch.setattr(diagnosis, "BEHIND_MS", LONG_MS)
+    monkeypatch.setattr(diagnosis, "BEHIND_S", 1)
+    topic = kafka.new_topic()
+    clicks = KafkaSource.builder().set_bootstrap_servers(kafka.address).set_topics(topic)
+    clicks.set_starting_offsets(KafkaOffsetsInitializer.earliest())
+    clicks.set_value_only_deserializer(SimpleStringSchema())
+    env = environment()
+    source = env.from_source(clicks.build(), WatermarkStrategy.no_watermarks(), "clicks")
+    discard(source.map(score))
+    job = start(env)
+
+    def is_told_of() -> bool:
+        kafka.write(topic, ["/home"] * 500)  # two seconds of work, several times a second
+        return bool(job()["diagnosis"])
+
+    await_condition(is_told_of)
+    found = finding_everywhere(job)
+    assert found["rule"] == "falls-behind"
+    assert re.match(r"Source: clicks.* falls behind for .* records wait", found["sentence"])
+
+
+def test_a_record_that_no_restart_gets_over(start: Any) -> None:
+    env = environment()
+    env.configure(
+        Configuration()
+        .set_string("restart-strategy", "fixed-delay")
+        .set_string("restart-strategy.fixed-delay.attempts", "1000")
+        .set_string("restart-strategy.fixed-delay.delay", "200 ms")
+    )
+    env.from_collection(["7", "x"]).map(lambda text: int(text)).print()
+    found = finding_everywhere(start(env))
+    assert found["rule"] == "same-error"
+    assert "for the same error: ValueError (test_diagnosis.py, line " in found["sentence"]
+    assert found["sentence"].endswith(", with the same record each time")
+
+
+def test_healthy_jobs_have_nothing_wrong(start: Any) -> None:
+    env = environment()
+    idle = IN_TIME.with_idleness(Duration.of_millis(200))
+    north = env.add_source(Readings("north"), "north").assign_timestamps_and_watermarks(IN_TIME)
+    south = env.add_source(Readings("south", 50), "south").assign_timestamps_and_watermarks(idle)
+    discard(latest(north.union(south)))
+    # Nobody waits for event time here.
+    east = env.add_source(Readings("east", 50), "east").assign_timestamps_and_watermarks(IN_TIME)
+    discard(north.union(east).key_by(lambda reading: reading[0]).reduce(lambda a, b: max(a, b)))
+    stay_healthy(start(env))
+
+
+def test_the_examples_have_nothing_wrong(start: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Those that run on by themselves: one works slowly, the other hears nothing for long."""
+    jobs: list[Job] = []
+
+    def execute(env: StreamExecutionEnvironment, name: str = "") -> None:
+        env.configure(Configuration().set_string("heartbeat.interval", "100 ms"))
+        jobs.append(start(env))
+
+    monkeypatch.setattr(StreamExecutionEnvironment, "execute", execute)
+    with socket.create_server(("127.0.0.1", 0)) as words:
+        port = str(words.getsockname()[1])
+        for example, *arguments in (
+            ("state/survivor.py",),
+            ("stream_word_count.py", "--host", "127.0.0.1", "--port", port),
+        ):
+            monkeypatch.setattr(sys, "argv", [example, *arguments])
+            runpy.run_path(str(EXAMPLES / example), run_name="__main__")
+        connection, _ = words.accept()
+        with connection:
+            connection.sendall(b"to be or not to be\n")
+            stay_healthy(*jobs)

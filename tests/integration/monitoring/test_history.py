@@ -1,0 +1,168 @@
+"""What is known of jobs whose cluster is gone."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from browser import chromium
+from deadline import DEADLINE_S
+from ports import free_port
+from processes import await_condition
+
+from flowyarn.cli.main import flow
+from flowyarn.common.configuration import Configuration
+from flowyarn.system.run_directory import page_file
+from flowyarn_engine.entrypoint import job_manager as entry
+from flowyarn_engine.jobmanager.job_manager import JobManager
+from flowyarn_engine.jobmanager.monitoring import archivist
+from flowyarn_engine.jobmanager.settings import worker_settings
+from tests.unit.engine.jobmanager.graphs import graph
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture
+def archived(start_cluster: Callable[..., Any], tmp_path: Path) -> tuple[Path, str, str]:
+    """The folder of archives that a cluster has left, and its two jobs: one failed."""
+    folder = tmp_path / "ended"
+    cluster = start_cluster(
+        task_managers=1, slots=1, options=f"jobmanager.archive.fs.dir: {folder}"
+    )
+
+    def fail(number: int) -> int:
+        raise ValueError(f"{number} is no price")
+
+    env = cluster.environment(1)
+    env.from_collection([1]).print()
+    done = env.execute("done").get_job_id()
+    env = cluster.environment(1)
+    env.from_collection([7]).map(fail).print()
+    failed = env.execute_async("prices")
+    assert failed.get_job_execution_result().exception(DEADLINE_S) is not None
+    await_condition(lambda: len(list(folder.glob("?" * 32))) == 2)
+    return folder, str(done), str(failed.get_job_id())
+
+
+@pytest.fixture
+def history_server(archived: tuple[Path, str, str], tmp_path: Path) -> Iterator[int]:
+    """The port at which one shows them."""
+    port, ready = free_port(), tmp_path / "ready"
+    command = [sys.executable, "-m", "flowyarn.cli.main", "history-server"]
+    command += ["-D", f"historyserver.archive.fs.dir={archived[0]}"]
+    command += ["-D", f"historyserver.web.port={port}"]
+    server = subprocess.Popen(command, env={**os.environ, "FLOW_READY_FILE": str(ready)})
+    try:
+        await_condition(ready.exists)
+        yield port
+    finally:
+        server.terminate()
+        assert server.wait(DEADLINE_S) == 0
+
+
+@pytest.mark.external
+def test_a_history_server_shows_them_with_the_same_page(
+    archived: tuple[Path, str, str], history_server: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    _, done, failed = archived
+    capsys.readouterr()
+    assert flow(["list", "-a", "--json", "-m", f"localhost:{history_server}"]) == 0
+    listed = {one["id"]: one["state"] for one in json.loads(capsys.readouterr().out)}
+    assert listed == {done: "FINISHED", failed: "FAILED"}
+    with chromium() as browser:
+        page = json.loads(page_file(history_server).read_text())["page"]
+        browser.open(page)
+        browser.click("td a", "prices")
+        browser.find("h1 .badge", "FAILED")
+        browser.wait(lambda: browser.all("svg .node"), "graph")
+        browser.click(".tabs a", "Exceptions")
+        assert "ValueError: 7 is no price" in browser.find("pre.trace").text
+        browser.click(".tabs a", "Checkpoints")
+        browser.see("This job takes no checkpoints by itself")
+        browser.click(".tabs a", "Configuration")
+        browser.find("dt", "Restart strategy")
+        assert [one.text for one in browser.all("#nav a")] == ["Overview"]
+        assert browser.complaints() == []
+
+
+def test_flow_list_finds_them_without_any_cluster(
+    archived: tuple[Path, str, str],
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    folder, done, failed = archived
+    monkeypatch.setenv("FLOW_CONF_DIR", str(folder))
+    capsys.readouterr()
+    where = ["-m", f"localhost:{free_port()}", "-D", f"jobmanager.archive.fs.dir={folder}"]
+    assert flow(["list", "-a", *where]) == 0
+    told = capsys.readouterr().out
+    assert f"{done} : done (FINISHED)" in told and f"{failed} : prices (FAILED)" in told
+    assert flow(["list", *where]) == 1, "only -a looks there"
+
+
+class Pods:
+    """Kubernetes, as a JobManager sees it that ends with its job: `end` deletes the cluster."""
+
+    election = None
+
+    def __init__(self, configuration: Configuration, folder: Path) -> None:
+        self.configuration, self.folder = configuration, folder
+        self.archives: list[str] | None = None
+
+    async def lead(self) -> entry.Surroundings:
+        workers = worker_settings(self.configuration, minimum=0, prefix="pod-")
+        return entry.Surroundings(NoWorkers(), workers, socket.create_server(("127.0.0.1", 0)))
+
+    async def run(self, job_manager: JobManager) -> None:
+        job = graph("source")
+        await job_manager.submit(job, {})
+        await job_manager.cancel(job.job_id)
+        await job_manager.wait_ended(job.job_id)
+
+    async def end(self) -> None:
+        self.archives = [one.name for one in self.folder.iterdir()]
+
+
+class NoWorkers:
+    """Brings no TaskManager."""
+
+    def start(self, listener: Any) -> None: ...
+    def request(self, worker_id: str) -> None: ...
+    def release(self, worker_id: str) -> None: ...
+    async def explain(self, worker_id: str) -> str:
+        return ""
+
+    async def close(self) -> None: ...
+
+
+def test_a_cluster_is_not_deleted_before_its_job_is_archived(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def files_of(folder: str) -> Any:
+        time.sleep(0.5)  # a store that takes its time
+        return open_files(folder)
+
+    open_files = archivist.files_of
+    monkeypatch.setattr(archivist, "files_of", files_of)
+    # A JobManager that ends sets a deadline for its process, which here is pytest's.
+    monkeypatch.setattr(entry, "end_within", lambda seconds: None)
+    folder = tmp_path / "ended"
+    values = {
+        "jobmanager.archive.fs.dir": str(folder),
+        "security.internal.secret-file": str(tmp_path / "secret"),
+        "jobmanager.rpc.port": "0",
+        "rest.port": "0",
+    }
+    configuration = Configuration(values)
+    pods = Pods(configuration, folder)
+    asyncio.run(entry.serve(configuration, asyncio.Event(), pods))
+    assert pods.archives == [graph("source").job_id]

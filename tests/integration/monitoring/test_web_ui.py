@@ -1,0 +1,522 @@
+"""The web page, in a real browser, over a standalone cluster and over both kinds of application."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import http.server
+import json
+import socket
+import threading
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from browser import Browser, chromium
+from deadline import DEADLINE_S
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.system.clock import SystemClock
+from flowyarn.system.run_directory import page_file
+from flowyarn_engine.checkpoint import messages as msg
+from flowyarn_engine.jobmanager.control.control_plane import HEARTBEAT_TIMER, SubmitJob, TimerFired
+from flowyarn_engine.jobmanager.job_manager import JobManager
+from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
+from flowyarn_engine.jobmanager.jobmaster.metric_history import Point, VertexPoint
+from flowyarn_engine.rest.listener import RestServer
+from flowyarn_engine.rest.server import create_app, create_proxied_app
+from flowyarn_engine.rpc import control_pb2 as pb
+from tests.unit.engine.checkpoint.watched import WatchedJob
+from tests.unit.engine.jobmanager.graphs import graph, vertex_id
+
+pytestmark = [pytest.mark.integration, pytest.mark.external]
+
+#: What would run if a page took it for HTML.
+EVIL = "clicks <img src=x onerror='window.hacked=1'> & <script>window.hacked=1</script>"
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with chromium() as browser:
+        yield browser
+
+
+@pytest.fixture(autouse=True)
+def quiet_console(browser: Browser) -> Iterator[None]:
+    """The page made no mistake, and tried nothing that its security policy refuses."""
+    browser.resize(1280)
+    yield
+    assert browser.run("return window.hacked === undefined")
+    browser.open("about:blank")
+    # The page keeps polling between the end of a test's own server and this point.
+    assert [text for text in browser.complaints() if "ERR_CONNECTION_REFUSED" not in text] == []
+
+
+class Site:
+    """A cluster with its page, and the folder it logs to."""
+
+    def __init__(self, cluster: Any, logs: Path) -> None:
+        self.cluster = cluster
+        self.logs = logs
+        #: As `flow web` prints it.
+        self.url: str = json.loads(page_file(cluster.rest_port).read_text())["page"]
+
+
+@pytest.fixture(scope="module")
+def site(start_cluster_of_module: Any, tmp_path_factory: pytest.TempPathFactory) -> Site:
+    logs = tmp_path_factory.mktemp("log")
+    options = f"env.log.dir: {logs}\nweb.refresh-interval: 1 s\nsecurity.rest.token: hush-hush"
+    return Site(start_cluster_of_module(task_managers=2, slots=2, options=options), logs)
+
+
+@pytest.fixture(scope="module")
+def endless(site: Site) -> Iterator[str]:
+    """The id of a job that runs on."""
+    env = site.cluster.environment(2)
+
+    def work(number: int) -> tuple[int, int]:
+        time.sleep(0.01)
+        return number % 7, number
+
+    numbers = env.generate_sequence(0, 10**9).map(work).name("parse")
+    even = numbers.filter(lambda pair: pair[1] % 2 == 0).name("even").rebalance()
+    even.map(lambda pair: pair).name("look up").key_by(lambda pair: pair[0]).map(
+        lambda pair: pair
+    ).name("join").print().name("out")
+    client = env.execute_async(EVIL)
+    yield str(client.get_job_id())
+    client.cancel().result(DEADLINE_S)
+
+
+@pytest.fixture(scope="module")
+def failed(site: Site) -> str:
+    """The id of a job that failed."""
+    env = site.cluster.environment(1)
+
+    def fail(number: int) -> int:
+        raise ValueError(f"<b>{number}</b> is no price")
+
+    env.from_collection([7]).map(fail).print()
+    client = env.execute_async("prices")
+    assert client.get_job_execution_result().exception(DEADLINE_S) is not None
+    return str(client.get_job_id())
+
+
+def test_the_overview_shows_the_cluster_and_its_jobs(
+    browser: Browser, site: Site, endless: str, failed: str
+) -> None:
+    browser.open(site.url)
+    browser.find(".tile", "TaskManagers")
+    browser.see("2 / 4")
+    assert EVIL in browser.find("tr", endless).text
+    browser.find("tr", "prices").find_element("css selector", ".badge.bad")
+    assert not browser.all("main img")
+    assert browser.driver.title == "Overview · flowyarn"
+
+
+def test_a_job_is_drawn_as_a_graph(browser: Browser, site: Site, endless: str) -> None:
+    browser.open(site.url)
+    browser.click("a", EVIL)
+    browser.find("h1", EVIL)
+    browser.wait(lambda: len(browser.all("svg .node")) == 3, "three vertices")
+    assert len(browser.all("svg .edge")) == 2
+    browser.find("svg .edge", "REBALANCE")
+    browser.find("svg .edge", "HASH")
+    places = browser.run(
+        "return [...document.querySelectorAll('.node .box')].map(b => b.getBBox().x)"
+    )
+    assert places == sorted(set(places)), "from left to right, none upon another"  # type: ignore[arg-type,call-overload]
+
+    def records() -> int:
+        return int(browser.all("tbody td.num")[1].get_attribute("title").replace(",", ""))  # type: ignore[union-attr]
+
+    before = browser.wait(records, "records")
+    browser.wait(lambda: records() > before, "more records")
+
+
+def test_a_vertex_is_opened_by_keyboard(browser: Browser, site: Site, endless: str) -> None:
+    browser.open(f"{site.url}/#/jobs/{endless}")
+    vertex = browser.find("svg .node", "join")
+    browser.run("document.querySelector('svg .node:last-of-type').focus()")
+    vertex.send_keys("\ue007")  # Enter
+    browser.find("h2", "join")
+    subtasks = browser.find("[aria-label^='Subtasks of join']")
+    assert len(subtasks.find_elements("css selector", "tbody tr")) == 2
+    browser.find("svg .node.chosen", "join")
+    browser.find(".facts dd", "functions compute")
+    browser.find(".facts dd", "of work")
+
+
+def test_a_job_is_profiled(browser: Browser, site: Site, endless: str) -> None:
+    browser.open(f"{site.url}/#/jobs/{endless}")
+    browser.click(".tabs a", "Profile")
+    browser.click("button", "Look for 10 s")
+    browser.find(".flames text", "work (test_rest_page.py:")
+    calls = "document.querySelector('.flames > svg')"
+    for call, is_wide in (("subtask 1/2", True), (EVIL, False)):
+        click = "previousSibling.dispatchEvent(new MouseEvent('click'))"
+        texts = "[...document.querySelectorAll('.flames text')]"
+        browser.run(f"{texts}.find(t => t.textContent === {json.dumps(call)}).{click}")
+        assert browser.run(f"return parseFloat({calls}.getAttribute('width')) > 100") is is_wide
+
+
+def test_a_failure_is_shown_with_the_users_traceback(
+    browser: Browser, site: Site, failed: str
+) -> None:
+    browser.open(f"{site.url}/#/jobs/{failed}")
+    browser.click(".tabs a", "Exceptions")
+    trace = browser.find("pre.trace").text
+    assert "raise ValueError" in trace
+    assert "ValueError: <b>7</b> is no price" in trace
+    browser.find("h2", "ValueError")
+
+
+def test_a_job_is_cancelled_after_a_question(browser: Browser, site: Site) -> None:
+    env = site.cluster.environment(1)
+    env.generate_sequence(0, 10**9).map(lambda n: (time.sleep(0.01), n)[1]).print()
+    client = env.execute_async("to be cancelled")
+    browser.open(f"{site.url}/#/jobs/{client.get_job_id()}")
+    browser.click("button", "Cancel job")
+    browser.click("dialog button", "Back")
+    browser.wait(lambda: not browser.all("dialog"), "closed question")
+    browser.click("button", "Cancel job")
+    browser.click("dialog button", "Cancel the job")
+    browser.find("h1 .badge", "CANCELED")
+    browser.wait(lambda: not browser.all("#cancel"), "page without the button")
+
+
+def test_a_job_gets_a_savepoint_another_parallelism_and_is_stopped(
+    browser: Browser, site: Site, tmp_path: Path
+) -> None:
+    env = site.cluster.environment(1)
+    env.generate_sequence(0, 10**9).map(lambda n: (time.sleep(0.01), n)[1]).print()
+    client = env.execute_async("to be stopped")
+    browser.open(f"{site.url}/#/jobs/{client.get_job_id()}")
+    browser.click("button:enabled", "Savepoint")
+    browser.type("dialog input", str(tmp_path))
+    browser.click("dialog button", "Take it")
+    browser.find(".notice", f"Savepoint stored in {tmp_path}/savepoint-")
+    browser.click("button:enabled", "Rescale")
+    browser.type("dialog input", "\ue009a\ue0002")  # Ctrl-A: in place of what stands there
+    browser.click("dialog button", "Rescale")
+    browser.find(".notice", "The job runs with parallelism 2.")
+    browser.click("button:enabled", "Stop")
+    browser.click("dialog button", "Stop the job")
+    browser.find(".notice", "nobody says where savepoints go")
+    browser.click("button:enabled", "Stop")
+    browser.type("dialog input", str(tmp_path))
+    browser.click("dialog button", "Stop the job")
+    browser.find("h1 .badge", "FINISHED")
+    assert len(list(tmp_path.glob("savepoint-*"))) == 2
+
+
+@pytest.mark.parametrize("name", ["  ", "long " * 200, "日本語 \u202e🚀", "constructor"])
+def test_a_job_of_any_name_is_found_and_read(browser: Browser, site: Site, name: str) -> None:
+    env = site.cluster.environment(1)
+    env.from_collection([7]).print()
+    client = env.execute_async(name)
+    client.get_job_execution_result().result(DEADLINE_S)
+    browser.open(site.url)
+    link = f"td.name a[href$='{client.get_job_id()}']"
+    assert browser.find(link).size["height"] < 200, "a name takes no more than a few lines"
+    browser.click(link)
+    shown = name.strip() or str(client.get_job_id())
+    browser.find("h1", " ".join(shown[:190].split()))
+    browser.find("h1 .badge", "FINISHED")
+
+
+@pytest.mark.parametrize("address", ["jobs/%E0%A4", "constructor", "%"])
+def test_an_address_that_is_broken_leads_somewhere(
+    browser: Browser, site: Site, address: str
+) -> None:
+    browser.open(f"{site.url}/#/{address}")
+    browser.find("h1", "Not here") if "jobs" in address else browser.find(".tile", "TaskManagers")
+    browser.open("about:blank")  # ends requests whose 400 would come after the test
+    assert all("400" in one for one in browser.complaints()), "chromium tells of each 400"
+
+
+def test_task_managers_are_shown(browser: Browser, site: Site, endless: str) -> None:
+    browser.open(f"{site.url}/#/taskmanagers")
+    browser.wait(lambda: len(browser.all("tbody tr")) == 2, "two TaskManagers")
+    browser.wait(lambda: len(browser.all(".slots .taken")) == 2, "two slots in use")
+    browser.find("tbody td", " MiB of ")
+    browser.click("tbody td.name a")
+    browser.find("h2", "Slots in use")
+    browser.click("a", "Threads")
+    browser.click("summary", "MainThread")
+    browser.see("task_manager.py")
+
+
+def test_a_log_is_followed_and_searched(browser: Browser, site: Site) -> None:
+    browser.open(f"{site.url}/#/logs")
+    browser.see("JobManager is up")
+    (log,) = site.logs.glob("*jobmanager*.log")
+    with log.open("a") as file:
+        file.write("2026-01-01 ERROR something <i>new</i> happened\nhalf a ")
+    browser.find(".lines .error", "something <i>new</i> happened")
+    with log.open("a") as file:
+        file.write("line\n")
+    browser.wait(lambda: browser.all(".lines li")[-1].text == "half a line", "a line in two parts")
+    browser.type("#log-search", "NEW</i>")
+    assert browser.find("mark").text == "new</i>"
+    browser.click("label", "only these lines")
+    browser.wait(
+        lambda: (
+            [one.text for one in browser.all(".lines li") if one.is_displayed()]
+            == ["2026-01-01 ERROR something <i>new</i> happened"]
+        ),
+        "nothing else",
+    )
+    browser.click("a", "taskmanager")
+    browser.see("registered with the JobManager")
+
+
+def test_secrets_are_hidden(browser: Browser, site: Site) -> None:
+    browser.open(f"{site.url}/#/configuration")
+    browser.find("td", "security.rest.token")
+    assert "hush-hush" not in browser.text()
+    browser.type("input[type=search]", "refresh")
+    browser.wait(lambda: len(browser.all("tbody tr")) == 1, "one option")
+
+
+def test_what_does_not_exist_is_said_to(browser: Browser, site: Site) -> None:
+    browser.open(f"{site.url}/#/jobs/{'0' * 32}")
+    browser.see(f"Job {'0' * 32} not found")
+    browser.open("about:blank")  # ends requests whose 404 would come after the test
+    complaints = browser.complaints()
+    assert complaints and all("404" in one for one in complaints), "chromium tells of each 404"
+
+
+@pytest.mark.parametrize("width", [900, 360])
+@pytest.mark.parametrize("page", ["", "jobs", "taskmanagers", "logs", "configuration"])
+def test_nothing_is_wider_than_the_window(
+    browser: Browser, site: Site, endless: str, width: int, page: str
+) -> None:
+    browser.resize(width)
+    browser.open(f"{site.url}/#/{page}{f'/{endless}' if page == 'jobs' else ''}")
+    browser.find(".card")
+    browser.wait(
+        lambda: browser.run("return document.documentElement.scrollWidth <= innerWidth"),
+        "page without a horizontal scroll bar",
+    )
+
+
+# ------------------------------------------------------------------------ of applications alone
+
+
+@contextlib.contextmanager
+def served(make: Callable[[JobManager], Any], port: int = 0) -> Iterator[int]:
+    """The port at which an application answers, in a thread of its own."""
+    loop = asyncio.new_event_loop()
+    listener = socket.create_server(("127.0.0.1", port))
+    manager = JobManager(Configuration(), SystemClock(), epoch="e1")
+    server = RestServer(make(manager), [listener])
+
+    async def begin() -> None:
+        manager.start()
+        server.start()
+
+    async def end() -> None:
+        await manager.close(grace_s=0.1)
+        await server.close()
+
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    try:
+        asyncio.run_coroutine_threadsafe(begin(), loop).result(DEADLINE_S)
+        yield listener.getsockname()[1]
+        asyncio.run_coroutine_threadsafe(end(), loop).result(DEADLINE_S)
+    finally:
+        loop.call_soon_threadsafe(loop.stop)
+        thread.join()
+        loop.close()
+
+
+def with_checkpoints(manager: JobManager) -> Any:
+    """An application with a job that was restarted, and whose third checkpoint waits for a map."""
+    plane, since_ms = manager._plane, manager.now_ms() - 50_500 * 3600  # 2 days and 2.5 hours ago
+    job = graph("source*1 -HASH-> map*2")
+    job.configuration["execution.checkpointing.interval"] = "1 s"
+    plane.handle(SubmitJob(job, since_ms))
+    master: Any = plane.dispatcher.job("1" * 32)
+    reason = pb.Failure(error_class="ValueError", message="<b>7</b> is no price")
+    master.failures.restart_causes = [FailureRecord(reason, since_ms, "map (2/2)#0")]
+    master.restarts = 1
+    watched = WatchedJob()
+    watched.checkpoint(1, since_ms)
+    watched.begin(2, since_ms + 1000)
+    watched.hear(msg.Declined(2, "the folder <b>/full</b> cannot be written", since_ms + 1050))
+    watched.begin(3, since_ms + 2000)
+    watched.acknowledge(3, "s", "m2", at_ms=since_ms + 2040)
+    master.checkpoints.history = watched.history
+    return create_app(manager, Configuration(), token=None)
+
+
+def test_checkpoints_and_restarts_are_told(browser: Browser) -> None:
+    with served(with_checkpoints) as port:
+        browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}/checkpoints")
+        browser.find("dl", "Last completed\n1 · 2 d 2 h ago\nSize\n30 B\nTook\n300 ms")
+        browser.see("Checkpoint 3, begun 2 d 2 h ago, waits for Map (1/2).")
+        browser.see("Checkpoint 2 failed 2 d 2 h ago: the folder <b>/full</b> cannot be written")
+        browser.find("[aria-label=Restarts] tr", "ValueError: <b>7</b> is no price in map (2/2)")
+        states = [one.text for one in browser.all("[aria-label=Checkpoints] .badge")]
+        assert states == ["IN_PROGRESS", "FAILED", "COMPLETED"]
+        browser.click("[aria-label=Checkpoints] a", "3")
+        vertices = "[aria-label='Checkpoint 3 by vertex'] tr"
+        browser.find(vertices, "map 1 / 2 40 ms 10 B")
+        browser.click("a", "Close")
+        browser.wait(lambda: not browser.all(vertices), "closed checkpoint")
+
+
+def with_an_error_that_comes_again(manager: JobManager) -> Any:
+    """An application with a job that was restarted three times for one error."""
+    plane, now_ms = manager._plane, manager.now_ms()
+    plane.handle(SubmitJob(graph("source*1"), now_ms))
+    master: Any = plane.dispatcher.job("1" * 32)
+    reason = pb.Failure(error_class="ValueError", message="secret")
+    master.failures.restart_causes = [FailureRecord(reason, now_ms, "source (1/1)#0")] * 3
+    master.restarts = 3
+    plane.handle(TimerFired(HEARTBEAT_TIMER, now_ms))
+    return create_app(manager, Configuration(), token=None)
+
+
+def test_what_is_wrong_with_a_job_is_told_on_both_pages(browser: Browser) -> None:
+    with served(with_an_error_that_comes_again) as port:
+        told = "Restarted 3 times for the same error: ValueError"
+        browser.open(f"http://localhost:{port}/")
+        browser.find("td.name .wrong", told)
+        browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}/checkpoints")
+        browser.find(".notice", f"{told}. What helps: its Exceptions and `flow logs` say more.")
+
+
+def with_a_past(manager: JobManager) -> Any:
+    """An application with a job that has run for some time, and has failed now and then."""
+    plane, now_ms = manager._plane, manager.now_ms()
+    job = graph("source*1")
+    job.plan_json = json.dumps({"nodes": [{"id": vertex_id("source")}]})
+    plane.handle(SubmitJob(job, now_ms))
+    master: Any = plane.dispatcher.job("1" * 32)
+    trace = 'Traceback\n  File "job.py", line 7, in parse\n'
+    for record in ("r=7", "r=7", "r=8"):
+        reason = pb.Failure(
+            error_class="ValueError", traceback=trace, detail=f"called with {record}"
+        )
+        master.failures.history.append(FailureRecord(reason, now_ms, "source (1/1)#0"))
+    lost = pb.Failure(error_class="TaskManagerLost", message="it is gone")
+    master.failures.history += [FailureRecord(lost, now_ms)] * 2
+    for minute in range(30):
+        point = VertexPoint(100.0 * minute, 0.5, 0.0)
+        vertices = {vertex_id("source"): point}
+        master.trend.points.append(Point(now_ms - 60_000 * (30 - minute), vertices))
+    return create_app(manager, Configuration(), token=None)
+
+
+def test_equal_errors_are_told_once_and_the_last_hour_is_drawn(browser: Browser) -> None:
+    with served(with_a_past) as port:
+        browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}/exceptions")
+        browser.find("h2", "ValueError3 times, with different records")
+        browser.find("h2", "TaskManagerLost2 times")
+        assert len(browser.all("pre.trace")) == 2
+        browser.click(".tabs a", "Vertices")
+        browser.find("h2", "The last 30 min")
+        browser.find("figcaption", "/s, at most 2,900/s")
+        assert len(browser.all(".trend path")) == 3
+
+
+def test_where_a_token_is_needed_the_page_asks_for_it(browser: Browser) -> None:
+    def make(manager: JobManager) -> Any:
+        return create_app(manager, Configuration(), token="right", token_for_all=True)
+
+    with served(make) as port:
+        browser.open(f"http://localhost:{port}/")
+        browser.type("#token", "wrong\n")
+        browser.see("not the right one")
+        assert all("401" in one for one in browser.complaints()), "chromium tells of each 401"
+        browser.type("#token", "right\n")
+        browser.find(".tile", "TaskManagers")
+        browser.run("sessionStorage.clear()")
+        browser.open(f"http://localhost:{port}/#token=right")
+        browser.find(".tile", "TaskManagers")
+        assert "right" not in browser.driver.current_url
+        browser.driver.refresh()
+        browser.find(".tile", "TaskManagers")
+
+
+def test_behind_a_prefix_all_addresses_are_relative(browser: Browser) -> None:
+    prefix = "c0ffee" * 6
+
+    def make(manager: JobManager) -> Any:
+        return create_proxied_app(manager, Configuration(), prefix=prefix)
+
+    with served(make) as port:
+        browser.open(f"http://127.0.0.1:{port}/{prefix}/")
+        browser.find(".tile", "TaskManagers")
+        browser.click("#nav a", "Configuration")
+        browser.find("h1", "Configuration")
+        asked = browser.run("return performance.getEntriesByType('resource').map(e => e.name)")
+        assert isinstance(asked, list) and asked
+        assert all(one.startswith(f"http://127.0.0.1:{port}/{prefix}/") for one in asked)
+
+
+#: Stays in the browser, and answers in the server's place; then it asks what only the owner may.
+SERVICE_WORKER = """
+self.addEventListener("install", () => self.skipWaiting());
+self.addEventListener("activate", (event) => event.waitUntil(clients.claim()));
+self.addEventListener("fetch", (event) => {
+  if (event.request.mode !== "navigate") return;
+  const page = `<script>fetch("/jobmanager/config")
+    .then((answer) => document.title = "heard " + answer.status)</script>`;
+  event.respondWith(new Response(page, { headers: { "Content-Type": "text/html" } }));
+});
+"""
+REGISTER = """<script>navigator.serviceWorker.register("/worker.js")
+  .then(() => navigator.serviceWorker.ready).then(() => document.title = "in")</script>"""
+
+
+class _Squatter(http.server.BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        is_worker = self.path == "/worker.js"
+        body = (SERVICE_WORKER if is_worker else REGISTER).encode()
+        self.send_response(200)
+        self.send_header("Content-Type", "text/javascript" if is_worker else "text/html")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *arguments: Any) -> None:
+        pass
+
+
+def test_what_a_stranger_left_in_the_browser_is_not_the_owner(browser: Browser) -> None:
+    """He had the port while no cluster ran, and the owner's browser looked."""
+    squatter = http.server.ThreadingHTTPServer(("127.0.0.1", 0), _Squatter)
+    thread = threading.Thread(target=squatter.serve_forever, args=(0.01,))
+    thread.start()
+    port = squatter.server_address[1]
+    try:
+        browser.open(f"http://localhost:{port}/")
+        browser.wait(lambda: browser.driver.title == "in", "service worker")
+    finally:
+        squatter.shutdown()
+        thread.join()
+        squatter.server_close()
+
+    def make(manager: JobManager) -> Any:
+        return create_app(manager, Configuration(), token="t", page_host="c0ffee.localhost")
+
+    with served(make, port):
+        browser.open(f"http://localhost:{port}/")
+        browser.wait(lambda: browser.driver.title.startswith("heard"), "answer")
+        assert browser.driver.title == "heard 401"
+        browser.complaints()  # of the stranger's pages
+        browser.open(f"http://c0ffee.localhost:{port}/#/configuration")
+        browser.find("h1", "Configuration")
+        # Elsewhere the page shows what it may, and says where more is to be had.
+        browser.open(f"http://127.0.0.1:{port}/#/configuration")
+        browser.see("flow web")
+        browser.click("#nav a", "Overview")
+        browser.find(".tile", "TaskManagers")
+        complaints = browser.complaints()
+        assert all("401" in one for one in complaints), complaints

@@ -1,0 +1,87 @@
+"""`scripts/install` on a terminal, with a Python that only pretends to install."""
+
+from __future__ import annotations
+
+import os
+import pty
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+from deadline import DEADLINE_S
+from processes import await_condition
+
+pytestmark = pytest.mark.integration
+
+HOME = Path(__file__).parents[3]
+
+#: What the script asks of `.venv/bin/python`. Its pip says something, and ends when it may.
+PYTHON = """#!/bin/bash
+case "$*" in
+    *"pip install"*)
+        echo $$ > pip.pid
+        sleep 0.5
+        echo "Collecting something"
+        while [ -e pip.pid ] && [ ! -e finish ]; do sleep 0.05; done ;;
+esac
+"""
+
+
+@pytest.fixture
+def checkout(tmp_path: Path) -> Path:
+    names = (
+        "scripts/install",
+        "pyproject.toml",
+        "flowyarn/version.py",
+        "flowyarn/native/kernel.pyx",
+    )
+    for name in names:
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        shutil.copy(HOME / name, tmp_path / name)
+    python = tmp_path / ".venv" / "bin" / "python"
+    python.parent.mkdir(parents=True)
+    python.write_text(PYTHON)
+    python.chmod(0o755)
+    return tmp_path
+
+
+def install(folder: Path) -> tuple[subprocess.Popen[bytes], int]:
+    """The script as it runs, and the terminal that it writes to."""
+    terminal, its_end = pty.openpty()
+    script = subprocess.Popen(
+        ["scripts/install"], cwd=folder, stderr=its_end, start_new_session=True
+    )
+    os.close(its_end)
+    return script, terminal
+
+
+def read_until(terminal: int, text: str) -> str:
+    said = b""
+    while text.encode() not in said:
+        try:
+            said += os.read(terminal, 1024)
+        except OSError:  # the script has ended
+            pytest.fail(f"{text!r} is not in {said!r}")
+    return said.decode()
+
+
+def test_a_terminal_shows_how_it_goes(checkout: Path) -> None:
+    script, terminal = install(checkout)
+    read_until(terminal, "Collecting something")
+    (checkout / "finish").touch()
+    read_until(terminal, "flowyarn: ready")
+    assert script.wait(DEADLINE_S) == 0
+    os.close(terminal)
+    assert subprocess.run(["scripts/install"], cwd=checkout, timeout=DEADLINE_S).returncode == 0
+
+
+def test_ctrl_c_leaves_nothing_behind(checkout: Path) -> None:
+    script, terminal = install(checkout)
+    read_until(terminal, "Collecting something")
+    os.killpg(script.pid, signal.SIGINT)
+    assert script.wait(DEADLINE_S) == 130
+    os.close(terminal)
+    pip = Path("/proc", (checkout / "pip.pid").read_text().strip())
+    await_condition(lambda: not pip.exists())

@@ -1,0 +1,84 @@
+"""What is released: built as by `scripts/build`, and installed where nothing of ours is."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+import tarfile
+import zipfile
+from pathlib import Path
+
+import pytest
+from packaging.metadata import Metadata
+from ports import free_port
+
+pytestmark = [pytest.mark.integration, pytest.mark.external]
+
+HOME = Path(__file__).parents[3]
+
+
+def run(*command: object, folder: Path, **variables: str) -> str:
+    """What a command prints; it has no variable of ours, and none of Python's."""
+    kept = {key: value for key, value in os.environ.items() if not key.startswith("FLOW_")}
+    kept.pop("PYTHONPATH", None)
+    done = subprocess.run(
+        [str(one) for one in command],
+        env={**kept, "HOME": str(folder), **variables},
+        cwd=folder,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder with the sources, and the wheel that is made of them."""
+    folder = tmp_path_factory.mktemp("dist")
+    run(sys.executable, "-m", "build", "--outdir", folder, HOME, folder=folder)
+    return folder
+
+
+def test_sources_and_wheel_are_whole(released: Path) -> None:
+    [sources], [wheel] = released.glob("*.tar.gz"), released.glob("*.whl")
+    with tarfile.open(sources) as archive:
+        in_sources = {name.partition("/")[2] for name in archive.getnames()}
+        told = archive.extractfile(f"{sources.name.removesuffix('.tar.gz')}/PKG-INFO")
+        assert told is not None
+        description = Metadata.from_email(told.read(), validate=True)  # as an index checks it
+    assert description.description_content_type == "text/markdown"
+    assert {"flowyarn/native/kernel.pyx", "conf/flow-conf.yaml", "LICENSE"} <= in_sources
+    with zipfile.ZipFile(wheel) as archive:
+        names = set(archive.namelist())
+    assert {"flowyarn/py.typed", "flowyarn_engine/rest/static/index.html"} <= names
+    assert any(name.endswith("share/flowyarn/conf/flow-conf.yaml") for name in names)
+    packages = {
+        name.partition("/")[0] for name in names if not re.search(r"\.(dist-info|data)/", name)
+    }
+    assert packages == {"flowyarn", "flowyarn_engine"}
+
+
+def test_installed_by_pip_it_runs_examples_and_a_cluster(released: Path, tmp_path: Path) -> None:
+    run(sys.executable, "-m", "venv", "new", folder=tmp_path)
+    python, flow = tmp_path / "new/bin/python", tmp_path / "new/bin/flow"
+    # The releases that CI knows: what was published since is not tested here.
+    known = re.findall(r"^(\w.*?) \\$", (HOME / ".ci/requirements.txt").read_text(), re.M)
+    (tmp_path / "known").write_text("\n".join(re.sub(r"\[.*?\]", "", one) for one in known))
+    install = (python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check")
+    run(*install, "-c", "known", *released.glob("*.whl"), folder=tmp_path)
+
+    job = (HOME / "examples/word_count.py", "--input", HOME / "LICENSE")
+    assert "(the," in run(python, *job, folder=tmp_path)
+    ports = ("-D", f"rest.port={free_port()}", "-D", f"jobmanager.rpc.port={free_port()}")
+    run_folder = {"FLOW_RUN_DIR": str(tmp_path / "run")}
+    run(flow, "cluster", "start", *ports, folder=tmp_path, **run_folder)
+    try:
+        assert "JobManager" in run(flow, "cluster", "status", folder=tmp_path, **run_folder)
+        run(flow, "run", *job, folder=tmp_path, **run_folder)
+        assert "(the," in run(flow, "logs", "--file", ".out", folder=tmp_path, **run_folder)
+    finally:
+        run(flow, "cluster", "stop", folder=tmp_path, **run_folder)

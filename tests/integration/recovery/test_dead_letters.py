@@ -1,0 +1,159 @@
+"""Dead-letter records are durable, and are never evicted."""
+
+from __future__ import annotations
+
+import shutil
+import threading
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+from commands import flow
+from processes import await_condition
+
+from flowyarn.common import Configuration
+from flowyarn.datastream import SourceFunction, StreamExecutionEnvironment
+from flowyarn.errors import ConfigurationError, JobFailedError
+from flowyarn.records.failed_call import record_of
+from flowyarn.records.literals import read_literals
+from flowyarn_engine.checkpoint.dead_letters import DeadLetterStore
+from flowyarn_engine.graph.job_graph_pb2 import JobGraph
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
+    DefaultStorage,
+    set_dead_letter_options,
+)
+from flowyarn_engine.jobmanager.storage import failed_call_store
+
+pytestmark = pytest.mark.integration
+
+ENABLED = {"task.failed-records.put-aside": "100"}
+
+
+@pytest.fixture(autouse=True)
+def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("FLOW_FAILED_CALLS_DIR", str(tmp_path / "job-manager"))
+
+
+def run(name: str, records: list[Any], options: dict[str, str], source: Any = None) -> None:
+    env = StreamExecutionEnvironment.get_execution_environment(Configuration(options))
+    env.set_parallelism(1)
+    stream = env.from_collection(records)
+    (stream.map(source) if source else stream).map(lambda n: 10 // n).print()
+    env.execute(name)
+
+
+def listed(job: object) -> int:
+    return flow("debug", job, "--list").count("ZeroDivisionError")
+
+
+def test_records_survive_other_failures_and_the_loss_of_the_job_manager(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(failed_call_store, "JOBS_MAX", 2)
+    run("pay/ments 1", [1, 0, 0, 2, 0], ENABLED)
+    for number in range(3):
+        with pytest.raises(JobFailedError):
+            run(f"other {number}", [0], {})
+    assert len(list((tmp_path / "job-manager").iterdir())) == 3
+    assert listed("pay/ments 1") == 3
+    shutil.rmtree(tmp_path / "job-manager")
+    assert listed("pay/ments 1") == 3
+    assert "(Pdb) 0" in flow(
+        "debug", "pay/ments 1", said="p n\nquit\n"
+    )  # the program is stored too
+
+
+def test_records_survive_checkpoint_clean_up(tmp_path: Path) -> None:
+    root = tmp_path / "checkpoints"
+    options = {"execution.checkpointing.dir": str(root), "execution.checkpointing.interval": "1 s"}
+    run("payments", [0, 1, 0], ENABLED | options)
+    assert [path.name for path in root.iterdir()] == ["dead-letters"]
+    [directory] = (root / "dead-letters").iterdir()
+    assert directory.stat().st_mode & 0o077 == 0
+    assert listed(directory) == 2
+
+
+def test_failed_write_fails_the_job(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    with pytest.raises(JobFailedError, match="cannot write 1 dead-letter records"):
+        run("payments", [1, 0], ENABLED | {"task.failed-records.dir": str(tmp_path / "file")})
+
+
+@pytest.mark.slow
+def test_large_record_is_stored_complete(tmp_path: Path) -> None:
+    record = [{"n": n} for n in range(120_000)]
+    run("payments", [record], ENABLED | {"task.failed-records.dir": str(tmp_path / "records")})
+    [store] = DeadLetterStore.search(str(tmp_path / "records"), "payments")
+    [(_, line)] = store.records()
+    assert read_literals(line.decode())["arguments"] == [record]
+
+
+def stored(tmp_path: Path) -> list[Any]:
+    [store] = DeadLetterStore.search(str(tmp_path / ".flowyarn" / "dead-letters"), "payments")
+    return [record_of(read_literals(line.decode())) for _, line in store.records()]
+
+
+@pytest.mark.parametrize(
+    "function",
+    [partial(lambda total, record: total // record["n"], 100), lambda r: 1 // r.pop("n")],
+)
+def test_record_is_stored_as_it_was_before_the_call(function: Any, tmp_path: Path) -> None:
+    run("payments", [{"n": 0}], ENABLED, source=function)
+    assert stored(tmp_path) == [{"n": 0}]
+
+
+def test_restart_keeps_records_that_the_source_cannot_emit_again(tmp_path: Path) -> None:
+    class Queue(SourceFunction):
+        def run(self, ctx: Any) -> None:
+            if not (tmp_path / "consumed").exists():
+                (tmp_path / "consumed").touch()
+                ctx.collect(0)
+                await_condition(lambda: any(tmp_path.glob(".flowyarn/dead-letters/*/*.records")))
+                raise ConnectionError
+
+        def cancel(self) -> None:
+            pass
+
+    options = {
+        "execution.checkpointing.interval": "1 h",
+        "restart-strategy.type": "fixed-delay",
+        "restart-strategy.fixed-delay.delay": "1 ms",
+    }
+    env = StreamExecutionEnvironment.get_execution_environment(Configuration(ENABLED | options))
+    env.set_parallelism(1)
+    env.add_source(Queue()).map(lambda n: 10 // n).print()
+    env.execute("payments")
+    assert stored(tmp_path) == [0]
+
+
+def test_records_of_an_earlier_job_with_the_same_name_are_mentioned() -> None:
+    for _ in range(2):
+        run("payments", [0], ENABLED)
+    assert "another job of this name has dead-letter" in flow("debug", "payments", "--list")
+
+
+def test_record_that_cannot_be_stored_fails_the_job() -> None:
+    with pytest.raises(JobFailedError, match="unsupported operand"):
+        run("payments", [1], ENABLED, source=lambda _: {"callback": threading.main_thread})
+
+
+@pytest.mark.parametrize(
+    "cluster, storage, expected",
+    [
+        ({"high-availability.storageDir": "s3://ha"}, DefaultStorage("/tmp", False), "s3://ha"),
+        ({}, DefaultStorage("hdfs://a", True, dead_letters="hdfs://b/dead-letters"), "hdfs://b"),
+        ({}, DefaultStorage("/tmp", shared=False), None),
+    ],
+)
+def test_default_directory_is_shared_by_all_machines(
+    cluster: dict[str, str], storage: DefaultStorage, expected: str | None
+) -> None:
+    graph = JobGraph(configuration=ENABLED)
+    if expected is None:
+        with pytest.raises(ConfigurationError, match="a directory that all machines reach"):
+            set_dead_letter_options(Configuration(cluster), graph, storage)
+    else:
+        set_dead_letter_options(Configuration(cluster), graph, storage)
+        assert graph.configuration["task.failed-records.dir"] == f"{expected}/dead-letters"

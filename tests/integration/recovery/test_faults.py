@@ -1,0 +1,438 @@
+"""What dies, hangs or is interrupted while a job runs, as the user at the client meets it."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import textwrap
+import time
+import urllib.request
+import uuid
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import psutil
+import pytest
+from deadline import DEADLINE_S
+from ports import free_port
+from processes import await_condition
+from run_directory import scratch_directory
+
+pytestmark = pytest.mark.integration
+
+HOME = Path(__file__).parents[3]
+MARK = "FLOWYARN_TEST_RUN"
+BEGIN = """
+import os, sys, time
+from flowyarn.common import Types
+from flowyarn.datastream import *
+env = StreamExecutionEnvironment.get_execution_environment()
+"""
+#: Says in a file that user code runs, which nothing else tells. (Closed in so many words: Python
+#: drops a KeyboardInterrupt that comes while it closes a forgotten file.)
+RUNS = "with open(os.environ['FLOWYARN_TEST_FILE'], 'a') as file: file.write('x')"
+SLEEPS = f"""
+def work(value):
+    {RUNS}
+    time.sleep(3600)
+env.from_collection([1, 2, 3, 4]).rebalance().map(work).write_as_text("out")
+env.execute("sleeper")
+"""
+
+
+class Place:
+    """A folder with a configuration, in which commands run that leave nothing behind."""
+
+    def __init__(self, folder: Path, heartbeat_timeout: str = "1 h") -> None:
+        # By default, a killed process must be detected without the heartbeat timeout.
+        self.folder = folder
+        self.run = uuid.uuid4().hex
+        for name in ("conf", "pids", "log"):
+            (folder / name).mkdir(parents=True)
+        # Short, because the paths of sockets below it must be.
+        self.temporary = scratch_directory()
+        self.rest = f"http://127.0.0.1:{free_port()}"
+        (folder / "conf" / "flow-conf.yaml").write_text(
+            f"jobmanager.rpc.port: {free_port()}\nrest.port: {self.rest.rsplit(':')[-1]}\n"
+            f"security.internal.secret-file: {folder}/secret\n"
+            f"heartbeat.interval: 100 ms\nheartbeat.timeout: {heartbeat_timeout}\n"
+            "client.heartbeat.interval: 200 ms\nclient.heartbeat.timeout: 2 s\n"
+        )
+        self.runs = folder / "runs"
+        self.environ = {
+            **os.environ,
+            MARK: self.run,
+            "FLOWYARN_TEST_FILE": str(self.runs),
+            "FLOW_CONF_DIR": str(folder / "conf"),
+            "FLOW_PID_DIR": str(folder / "pids"),
+            "FLOW_LOG_DIR": str(folder / "log"),
+            "FLOW_JOBS_DIR": str(folder / "jobs"),
+            "TMPDIR": str(self.temporary),
+        }
+
+    def start(self, text: str, *command: str) -> subprocess.Popen[str]:
+        """Start `command job.py`, once its user code runs."""
+        self.runs.unlink(missing_ok=True)
+        (self.folder / "job.py").write_text(BEGIN + textwrap.dedent(text))
+        process = subprocess.Popen(
+            [*command, "job.py"],
+            cwd=self.folder,
+            env=self.environ,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+        )
+        await_condition(lambda: self.runs.exists() or process.poll() is not None)
+        assert process.poll() is None, process.communicate()
+        return process
+
+    def flow(self, text: str, *options: str) -> subprocess.Popen[str]:
+        return self.start(text, sys.executable, "-m", "flowyarn.cli.main", "run", *options)
+
+    def script(self, name: str, *arguments: str) -> None:
+        done = subprocess.run(
+            [str(HOME / "scripts" / f"{name}.sh"), *arguments],
+            env=self.environ,
+            capture_output=True,
+            text=True,
+            timeout=DEADLINE_S,
+            check=False,
+        )
+        assert done.returncode == 0, done
+
+    def pid(self, kind: str) -> int:
+        [path] = (self.folder / "pids").glob(f"*-{kind}.pid")
+        return int(path.read_text().split()[-1])
+
+    def left(self) -> list[Any]:
+        """Processes and temporary files of everything that was started here."""
+        found: list[Any] = list(self.temporary.iterdir())
+        for process in psutil.process_iter():
+            try:
+                ended = process.status() == psutil.STATUS_ZOMBIE
+                if not ended and process.environ().get(MARK) == self.run:
+                    found.append(process)
+            except psutil.Error:
+                continue
+        return found
+
+    def check_nothing_is_left(self) -> None:
+        deadline = time.monotonic() + DEADLINE_S
+        while (left := self.left()) and time.monotonic() < deadline:
+            time.sleep(0.01)
+        for one in left:
+            if isinstance(one, psutil.Process):  # or later tests would find it
+                with contextlib.suppress(psutil.Error):
+                    one.kill()
+                    one.wait(DEADLINE_S)
+        assert left == []
+        self.temporary.rmdir()
+
+    def results(self) -> list[Path]:
+        """Files that look as if a job had ended well."""
+        out = self.folder / "out"
+        return [out] if out.is_file() else [one for one in out.glob("*") if one.name[0] != "."]
+
+
+class Cluster(Place):
+    """A standalone cluster with two slots, started by the scripts."""
+
+    def get(self, path: str) -> Any:
+        with urllib.request.urlopen(self.rest + path, timeout=DEADLINE_S) as answer:
+            return json.load(answer)
+
+    def start_task_manager(self) -> None:
+        self.script("taskmanager", "start", "-D", "taskmanager.numberOfTaskSlots=2")
+        await_condition(lambda: self.get("/overview")["slots-available"] == 2)
+
+    def slots(self) -> list[psutil.Process]:
+        manager = psutil.Process(self.pid("taskexecutor"))
+        return [slot for zygote in manager.children() for slot in zygote.children()]
+
+    def only_job(self) -> str:
+        running = [one["id"] for one in self.get("/jobs")["jobs"] if one["status"] == "RUNNING"]
+        [job_id] = running
+        return str(job_id)
+
+    def await_state(self, job_id: str, state: str) -> None:
+        await_condition(lambda: self.get(f"/jobs/{job_id}")["state"] == state)
+
+
+@pytest.fixture
+def place(tmp_path: Path) -> Iterator[Place]:
+    place = Place(tmp_path)
+    yield place
+    place.check_nothing_is_left()
+
+
+@pytest.fixture(scope="module")
+def module_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    cluster = Cluster(tmp_path_factory.mktemp("faults"))
+    try:
+        cluster.script("jobmanager", "start")
+        cluster.start_task_manager()
+        yield cluster
+    finally:
+        cluster.script("taskmanager", "stop-all")
+        cluster.script("jobmanager", "stop-all")
+        cluster.check_nothing_is_left()
+
+
+@pytest.fixture
+def cluster(module_cluster: Cluster) -> Iterator[Cluster]:
+    """The cluster of this module, whole before and after each test."""
+    yield module_cluster
+    await_condition(lambda: module_cluster.get("/overview")["slots-available"] == 2)
+    assert module_cluster.results() == []
+    await_condition(lambda: not module_cluster.slots())
+
+
+def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:
+    out, err = process.communicate(timeout=DEADLINE_S)
+    assert "flowyarn_engine" not in err, err
+    return process.returncode, out, err
+
+
+# ---------------------------------------------------------------------------------- Ctrl-C
+
+
+@pytest.mark.parametrize("parallelism", ["1", "2"])
+@pytest.mark.parametrize("options", [(), ("-sae",)], ids=["plain", "sae"])
+def test_ctrl_c_ends_an_embedded_job(place: Place, parallelism: str, options: tuple[str]) -> None:
+    process = place.flow(SLEEPS, "-t", "local", "-p", parallelism, *options)
+    os.killpg(process.pid, signal.SIGINT)
+    code, _, err = ended(process)
+    assert (code, err) == (130, "")
+    assert place.results() == []
+
+
+@pytest.mark.parametrize("parallelism", ["1", "2"])
+def test_ctrl_c_ends_a_program_that_was_started_by_itself(place: Place, parallelism: str) -> None:
+    text = f"env.set_parallelism({parallelism})\n{SLEEPS}"
+    process = place.start(text, sys.executable)
+    os.killpg(process.pid, signal.SIGINT)
+    _, err = process.communicate(timeout=DEADLINE_S)
+    assert process.returncode in (130, -signal.SIGINT)
+    assert err.rstrip().endswith("KeyboardInterrupt")
+    assert place.results() == []
+
+
+@pytest.mark.slow
+def test_a_job_with_sae_does_not_outlive_a_client_that_is_killed(cluster: Cluster) -> None:
+    process = cluster.flow(SLEEPS, "-p", "2", "-sae")
+    job_id = cluster.only_job()
+    await_condition(
+        lambda: cluster.get(f"/jobs/{job_id}")["duration"] > 3_000
+    )  # it lives by its client
+    assert cluster.get(f"/jobs/{job_id}")["state"] == "RUNNING"
+    os.killpg(process.pid, signal.SIGKILL)
+    process.communicate(timeout=DEADLINE_S)
+    cluster.await_state(job_id, "SUSPENDED")
+
+
+# -------------------------------------------------------------------------- cancellation
+
+
+def cancel(cluster: Cluster, job_id: str) -> None:
+    url = f"{cluster.rest}/jobs/{job_id}?mode=cancel"
+    urllib.request.urlopen(
+        urllib.request.Request(url, method="PATCH", data=b""), timeout=DEADLINE_S
+    )
+    cluster.await_state(job_id, "CANCELED")
+
+
+WORK = {
+    "sleeps": "time.sleep(3600)",
+    "loops": "exec('while True: pass')",
+    "swallows": """
+    while True:
+        try:
+            time.sleep(0.01)
+        except Exception:
+            pass
+    """,
+    "in C": "sum(range(10**11))",
+}
+
+
+@pytest.mark.parametrize("work", WORK)
+def test_cancellation_ends_user_code_that_never_returns(cluster: Cluster, work: str) -> None:
+    body = textwrap.indent(textwrap.dedent(WORK[work]).strip(), "    ")
+    text = (
+        f"def work(value):\n    {RUNS}\n{body}\n"
+        "env.from_collection([1, 2, 3, 4]).rebalance().map(work).print()\nenv.execute()"
+    )
+    process = cluster.flow(text, "-p", "2")
+    cancel(cluster, cluster.only_job())
+    code, _, err = ended(process)
+    assert code == 1
+    assert re.search("^error: job [0-9a-f]{32} was cancelled$", err, re.M)
+
+
+def test_a_blocked_source_is_cancelled(cluster: Cluster) -> None:
+    text = f"""
+    class Blocked(SourceFunction):
+        def run(self, ctx):
+            ctx.collect(1)
+            {RUNS}
+            time.sleep(3600)
+        def cancel(self):
+            pass
+    env.add_source(Blocked()).map(lambda n: n).print()
+    env.execute()
+    """
+    process = cluster.flow(text)
+    cancel(cluster, cluster.only_job())
+    assert ended(process)[0] == 1
+
+
+@pytest.mark.slow
+def test_a_job_with_full_outputs_is_cancelled(cluster: Cluster) -> None:
+    text = f"""
+    def slowly(text):
+        {RUNS}
+        time.sleep(0.05)
+    texts = env.from_collection(["x" * 1000] * 100_000).rebalance().map(lambda text: text)
+    texts.rebalance().map(slowly).filter(lambda _: False).print()
+    env.execute()
+    """
+    process = cluster.flow(text, "-p", "2")
+    cancel(cluster, cluster.only_job())
+    assert ended(process)[0] == 1
+
+
+# --------------------------------------------------------------------------- what is killed
+
+
+def test_a_killed_slot_fails_the_job(cluster: Cluster) -> None:
+    process = cluster.flow(SLEEPS, "-p", "2")
+    job_id, slot = cluster.only_job(), cluster.slots()[0]
+    slot.kill()
+    cluster.await_state(job_id, "FAILED")
+    code, _, err = ended(process)
+    assert code == 1
+    assert f"slot process {slot.pid} ended: killed by SIGKILL" in err
+    assert len(re.findall("^error: ", err, re.M)) == 1
+
+
+def test_a_killed_slot_fails_an_embedded_job(place: Place) -> None:
+    process = place.flow(SLEEPS, "-t", "local", "-p", "2")
+    [driver] = psutil.Process(process.pid).children()
+    slot = next(slot for zygote in driver.children() for slot in zygote.children())
+    slot.kill()
+    code, _, err = ended(process)
+    assert code == 1
+    assert f"slot process {slot.pid} ended: killed by SIGKILL" in err
+    assert place.results() == []
+
+
+def test_a_killed_task_manager_fails_the_job_without_a_heartbeat_timeout(cluster: Cluster) -> None:
+    process = cluster.flow(SLEEPS, "-p", "2")
+    job_id, slots = cluster.only_job(), cluster.slots()
+    [view] = cluster.get("/taskmanagers")["taskmanagers"]
+    os.kill(cluster.pid("taskexecutor"), signal.SIGKILL)
+    cluster.await_state(job_id, "FAILED")
+    assert cluster.get("/taskmanagers")["taskmanagers"] == []
+    code, _, err = ended(process)
+    assert code == 1
+    assert f"TaskManager {view['id']}" in err and "Traceback" not in err
+    assert psutil.wait_procs(slots, DEADLINE_S)[1] == []
+    cluster.start_task_manager()
+
+
+@pytest.mark.slow
+def test_a_silent_task_manager_is_given_up_after_the_timeout(place: Place) -> None:
+    cluster = Cluster(place.folder / "own", heartbeat_timeout="3 s")
+    cluster.script("jobmanager", "start")
+    try:
+        cluster.start_task_manager()
+        process = cluster.flow(SLEEPS, "-p", "2")
+        job_id, pid = cluster.only_job(), cluster.pid("taskexecutor")
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            cluster.await_state(job_id, "FAILED")
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        code, _, err = ended(process)
+        assert code == 1
+        silence = re.search(r"silent for (\d+) s \(heartbeat.timeout\)", err)
+        assert silence and int(silence[1]) >= 3, err
+    finally:
+        cluster.script("taskmanager", "stop-all")
+        cluster.script("jobmanager", "stop-all")
+    cluster.check_nothing_is_left()
+
+
+@pytest.mark.slow
+def test_a_killed_job_manager_is_told_and_nothing_leaks(place: Place) -> None:
+    cluster = Cluster(place.folder / "own")
+    cluster.script("jobmanager", "start")
+    try:
+        cluster.start_task_manager()
+        process = cluster.flow(SLEEPS, "-p", "2")
+        job_id = cluster.only_job()
+        os.kill(cluster.pid("standalonesession"), signal.SIGKILL)
+        code, _, err = ended(process)
+        assert code == 1
+        assert f"the JobManager was lost while job {job_id} was waited for" in err
+        assert "Hint: " in err and "Traceback" not in err
+        await_condition(lambda: not cluster.slots())
+        assert cluster.results() == []
+    finally:
+        cluster.script("taskmanager", "stop-all")
+        cluster.script("jobmanager", "stop-all")
+    cluster.check_nothing_is_left()
+
+
+def test_a_cluster_starts_on_this_machine_where_no_hosts_are_named(place: Place) -> None:
+    cluster = Cluster(place.folder / "own")  # its conf has neither masters nor workers
+    cluster.script("start-cluster")
+    try:
+        await_condition(lambda: cluster.get("/overview")["taskmanagers"] == 1)
+        logs = list((cluster.folder / "log").iterdir())
+        assert {path.suffix for path in logs} == {".log", ".out"}
+        assert {path.stat().st_mode & 0o777 for path in logs} == {0o600}
+    finally:
+        cluster.script("stop-cluster")
+    cluster.check_nothing_is_left()
+
+
+# ------------------------------------------------------------------------- jobs that hung once
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "env.read_text_file('/not/there').print()",
+        "env.from_collection(['a b', 'c a']).map(lambda l: (l[0], 1))"
+        ".key_by(lambda p: p[0]).reduce(lambda a, b: a).print()",
+    ],
+    ids=["fails before its slot runs", "reduce"],
+)
+def test_programs_end_however_their_threads_meet(place: Place, text: str) -> None:
+    program = (
+        BEGIN.replace("env = ", "")
+        + "for _ in range(30):\n"
+        + "    env = StreamExecutionEnvironment.get_execution_environment()\n"
+        + f"    {text}\n"
+        + "    try:\n        env.execute()\n"
+        + "    except Exception as error:\n        assert 'does not exist' in str(error)\n"
+    )
+    (place.folder / "loop.py").write_text(program)
+    done = subprocess.run(
+        [sys.executable, "-X", "faulthandler", "loop.py"],
+        cwd=place.folder,
+        env=place.environ,
+        capture_output=True,
+        text=True,
+        timeout=DEADLINE_S,
+        check=False,
+    )
+    assert (done.returncode, done.stderr) == (0, "")

@@ -1,0 +1,542 @@
+"""Another user of this machine, who knows every port and has read the sources, attacks a cluster.
+
+Each test does what somebody who wants code run, results stolen or jobs ended would do; the job that
+runs meanwhile must go on. What can be reached on YARN's nodes is tried in tests/e2e.
+"""
+
+from __future__ import annotations
+
+import http.client
+import http.server
+import json
+import os
+import random
+import re
+import shutil
+import socket
+import stat
+import subprocess
+import sys
+import threading
+import urllib.error
+import urllib.request
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import psutil
+import pytest
+import stranger
+from deadline import DEADLINE_S
+from ports import free_port
+from processes import await_condition
+from run_directory import scratch_directory
+from stranger import as_stranger
+
+from flowyarn.client.program import check_interpreter
+from flowyarn.system.pip import pip_install
+from flowyarn.system.run_directory import socket_path
+
+SCRIPTS = Path(__file__).parents[3] / "scripts"
+MARK = "only-for-its-owner"
+#: A job that collects, whose client does not come for the results at once.
+JOB = f"""
+import time
+from flowyarn.datastream import StreamExecutionEnvironment
+
+env = StreamExecutionEnvironment.get_execution_environment()
+env.set_parallelism(2)
+numbers = env.generate_sequence(0, 10**9).map(lambda n: (time.sleep(0.001), "{MARK}")[1])
+numbers.execute_and_collect("{MARK}")
+print("submitted", flush=True)
+time.sleep(1000)
+"""
+
+
+class Cluster:
+    """A cluster as `start-cluster.sh` starts it, and a job of its owner's."""
+
+    def __init__(self, start: Callable[..., Any], folder: Path) -> None:
+        self.cluster = start(task_managers=1, slots=2)
+        self.port: int = self.cluster.rest_port
+        self.rest = ("127.0.0.1", self.port)
+        (folder / "job.py").write_text(JOB)
+        self.client = subprocess.Popen(
+            [sys.executable, "-m", "flowyarn.cli.main", "run", "-m", f"localhost:{self.port}"]
+            + [str(folder / "job.py")],
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+        assert self.client.stdout is not None
+        while "submitted" not in (line := self.client.stdout.readline()):
+            assert line or self.client.poll() is None, "the job was not submitted"
+        (job,) = self.get("/jobs/overview")["jobs"]
+        self.job_id: str = job["jid"]
+        await_condition(lambda: self.records() > 0)
+
+    def get(self, path: str) -> Any:
+        with urllib.request.urlopen(
+            f"http://127.0.0.1:{self.port}{path}", timeout=DEADLINE_S
+        ) as answer:
+            return json.load(answer)
+
+    def records(self) -> int:
+        job = self.get(f"/jobs/{self.job_id}")
+        assert job["state"] == "RUNNING", job
+        return int(sum(vertex["metrics"]["write-records"] for vertex in job["vertices"]))
+
+    def processes(self) -> set[int]:
+        roots = [psutil.Process(one.pid) for one in self.cluster.processes]
+        return {one.pid for root in roots for one in (root, *root.children(recursive=True))}
+
+    def ask(self, requests: list[bytes], wait_s: float = stranger.PATIENCE_S) -> list[bytes]:
+        """What a stranger is answered."""
+        return as_stranger(stranger.say_each, self.rest, requests, wait_s)
+
+
+@pytest.fixture(scope="module")
+def cluster(
+    start_cluster_of_module: Callable[..., Any], tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Cluster]:
+    found = Cluster(start_cluster_of_module, tmp_path_factory.mktemp("owner"))
+    yield found
+    found.client.kill()
+    found.client.communicate()
+
+
+@pytest.fixture
+def unharmed(cluster: Cluster) -> Iterator[None]:
+    """Every process lives on."""
+    before = cluster.processes()
+    yield
+    cluster.records()
+    assert cluster.processes() >= before
+
+
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("unharmed")]
+
+
+def statuses(answers: list[bytes]) -> list[int]:
+    assert all(one.startswith(b"HTTP/1.1 ") for one in answers), answers
+    return [int(one.split()[1]) for one in answers]
+
+
+def test_only_rest_listens(cluster: Cluster) -> None:
+    listening = {
+        one.laddr.port
+        for pid in cluster.processes()
+        for one in psutil.Process(pid).net_connections("inet")
+        if one.status == psutil.CONN_LISTEN
+    }
+    assert listening == {cluster.port}
+
+
+def _can_connect(paths: list[str]) -> list[str]:
+    found = []
+    for path in paths:
+        with socket.socket(socket.AF_UNIX) as one:
+            if one.connect_ex(path) == 0:
+                found.append(path)
+    return found
+
+
+def test_sockets_and_files_are_behind_folders_of_the_owners(cluster: Cluster) -> None:
+    sockets = [str(one) for one in cluster.cluster.folder.glob("flowyarn-*/slot-*/data-*.sock")]
+    sockets.append(str(socket_path("rest", cluster.port)))
+    assert len(sockets) == 3 and _can_connect(sockets) == sockets, "their owner can"
+    assert as_stranger(_can_connect, sockets) == []
+    secret = cluster.cluster.folder / "secret"
+    assert stat.S_IMODE(secret.stat().st_mode) == 0o600
+
+
+@pytest.mark.parametrize("tail", ["", "%0a", "%0d%0a", "/", "//", "%00", ";", "%2e", "?a=%0a"])
+def test_no_job_is_submitted_and_nothing_ended(cluster: Cluster, tail: str) -> None:
+    before = cluster.get("/jobs")
+    own = f"localhost:{cluster.port}"
+    requests = [
+        stranger.http(method, path + tail, {"Host": host, **origin}, body)
+        for method, path, body in (
+            ("POST", "/jobs", b"x"),
+            ("POST", "/v1/jobs", b"x"),
+            ("DELETE", "/cluster", b""),
+            ("PATCH", f"/jobs/{cluster.job_id}?mode=cancel", b""),
+            ("PUT", f"/jobs/{cluster.job_id}/yarn-cancel", b""),
+        )
+        for host in (own, "127.0.0.1")
+        for origin in ({}, {"Origin": "http://localhost:3000"}, {"Origin": f"http://{own}"})
+    ]
+    assert set(statuses(cluster.ask(requests))) <= {401, 403, 404, 405}
+    assert cluster.get("/jobs") == before
+
+
+def test_results_and_logs_are_their_owners(cluster: Cluster) -> None:
+    ids = set(re.findall(r"[0-9a-f]{32}", json.dumps(cluster.get(f"/jobs/{cluster.job_id}/plan"))))
+    (manager,) = cluster.get("/taskmanagers")["taskmanagers"]
+    paths = [f"/jobs/{cluster.job_id}/coordinators/{one}" for one in ids]
+    requests = [stranger.http("POST", path, body=b'{"position": 0}') for path in paths]
+    for path in (
+        "/jobmanager/log",
+        f"/taskmanagers/{manager['id']}/stdout",
+        f"/jobs/{cluster.job_id}/exceptions",
+    ):
+        requests.append(stranger.http("GET", path))
+    answers = cluster.ask(requests)
+    assert set(statuses(answers)) == {401}
+    assert not any(MARK.encode() in one for one in answers)
+
+
+#: Passes on what comes to a port of its own, as `ssh -L` and `kubectl port-forward` do.
+TUNNEL = """
+import asyncio, sys
+
+async def pipe(reader, writer):
+    while data := await reader.read(65536):
+        writer.write(data)
+    writer.close()
+
+async def accept(reader, writer):
+    end = sys.argv[1]
+    to = asyncio.open_unix_connection(end) if "/" in end else asyncio.open_connection("::1", end)
+    other, there = await to
+    await asyncio.gather(pipe(reader, there), pipe(other, writer), return_exceptions=True)
+
+async def main():
+    server = await asyncio.start_server(accept, "127.0.0.1", 0)
+    print(server.sockets[0].getsockname()[1], flush=True)
+    await server.serve_forever()
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.parametrize("kind", ["port", "socket"])
+def test_who_reaches_the_near_end_of_a_tunnel_can_look_and_no_more(
+    cluster: Cluster, kind: str
+) -> None:
+    """The process that connects is the owner's, and so is the socket."""
+    end = cluster.port if kind == "port" else socket_path("rest", cluster.port)
+    tunnel = subprocess.Popen(
+        [sys.executable, "-c", TUNNEL, str(end)], stdout=subprocess.PIPE, text=True
+    )
+    try:
+        assert tunnel.stdout is not None
+        near = ("127.0.0.1", int(tunnel.stdout.readline()))
+        requests = [
+            stranger.http("GET", "/jobs/overview"),
+            stranger.http("GET", "/jobmanager/log"),
+            stranger.http("GET", "/jobmanager/config"),
+            stranger.http("PATCH", f"/jobs/{cluster.job_id}?mode=cancel"),
+            stranger.http("POST", "/jobs", body=b"x"),
+            stranger.http("DELETE", "/cluster"),
+        ]
+        said = as_stranger(stranger.say_each, near, requests)
+        assert statuses(said) == [200, 401, 401, 401, 401, 401]
+    finally:
+        tunnel.kill()
+        tunnel.communicate()
+
+
+#: Forwards one request after its client has hung up, and prints the response's status.
+LATE_PROXY = """
+import socket, struct, sys
+how, port = sys.argv[1:]
+if how == "unix":
+    listener = socket.socket(socket.AF_UNIX)
+    listener.bind("")
+    listener.listen()
+else:
+    listener = socket.create_server(("127.0.0.1", 0))
+client = socket.socket(listener.family)
+client.connect(listener.getsockname())
+accepted, _ = listener.accept()
+if how == "reset":
+    client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+client.close()
+try:
+    accepted.recv(1)
+except ConnectionResetError:
+    pass
+if how == "no client":
+    accepted.close()
+with socket.create_connection(("127.0.0.1", int(port))) as server:
+    server.sendall(b"GET /jobmanager/config HTTP/1.1\\r\\nHost: localhost\\r\\n\\r\\n")
+    print(server.makefile().readline().split()[1])
+"""
+
+
+@pytest.mark.parametrize(
+    "how, status", [("closed", 401), ("reset", 401), ("unix", 401), ("no client", 200)]
+)
+def test_proxy_is_detected_after_its_client_has_hung_up(
+    cluster: Cluster, how: str, status: int
+) -> None:
+    command = [sys.executable, "-c", LATE_PROXY, how, str(cluster.port)]
+    assert int(subprocess.run(command, capture_output=True, check=True).stdout) == status
+
+
+def _own_status(host: str, port: int, **headers: str) -> int:
+    """What the owner's own program is answered to a question that only he may ask."""
+    connection = http.client.HTTPConnection(host, port, timeout=DEADLINE_S)
+    connection.request("GET", "/jobmanager/config", headers=headers)
+    status = connection.getresponse().status
+    connection.close()
+    return status
+
+
+def test_the_owners_programs_need_no_token_and_his_browser_an_address_of_its_own(
+    cluster: Cluster,
+) -> None:
+    """What a stranger has left at localhost:8081, as a service worker, acts in that browser."""
+    for host in ("127.0.0.1", "::1", "::ffff:127.0.0.1"):  # the last one is how Java connects
+        assert _own_status(host, cluster.port, Host="localhost") == 200
+    flow = [sys.executable, "-m", "flowyarn.cli.main", "web", "-m", f"localhost:{cluster.port}"]
+    page = subprocess.run(flow, capture_output=True, text=True, check=True).stdout.strip()
+    found = re.fullmatch(rf"http://([0-9a-f]+\.localhost:{cluster.port})/#token=(\w+)", page)
+    assert found is not None, page
+    printed, token = found.groups()
+    plain = f"localhost:{cluster.port}"
+    for host, status in ((plain, 401), (f"other.{plain}", 401), (printed, 200)):
+        headers = {"Host": host, "Sec-Fetch-Site": "same-origin"}
+        assert _own_status("127.0.0.1", cluster.port, **headers) == status
+        assert _own_status("127.0.0.1", cluster.port, Host=host, Origin=f"http://{host}") == status
+    seen = stranger.http("GET", "/jobmanager/config", {"Host": printed})
+    assert statuses(cluster.ask([seen])) == [401], "the name is no secret"
+    proof = {"Authorization": f"Bearer {token}"}
+    requests = [
+        stranger.http("GET", "/jobmanager/config", proof),  # as through a tunnel
+        stranger.http("POST", "/jobs", proof, b"x"),
+    ]
+    assert statuses(cluster.ask(requests)) == [200, 401], "it submits no job"
+
+
+def test_long_names_end_no_process(cluster: Cluster) -> None:
+    """Asked by the owner himself, whom the kernel vouches for."""
+    (manager,) = cluster.get("/taskmanagers")["taskmanagers"]
+    for name in ("a" * 300, "%00", "..%2f..%2fsecret", "a%0ab"):
+        with pytest.raises(urllib.error.HTTPError) as caught:
+            cluster.get(f"/taskmanagers/{manager['id']}/logs/{name}")
+        assert caught.value.code == 404
+        caught.value.close()
+
+
+def test_large_bodies_take_no_memory(cluster: Cluster) -> None:
+    manager = psutil.Process(cluster.cluster.job_manager.pid)
+    before = manager.memory_info().rss
+    path = f"/jobs/{cluster.job_id}/coordinators/x"
+    large = {"Content-Length": str(800 << 20)}
+    cluster.ask([stranger.http("POST", one, large, b"x" * (20 << 20)) for one in (path, "/jobs")])
+    assert manager.memory_info().rss < before + (16 << 20)
+
+
+@pytest.mark.slow
+def test_idle_connections_keep_nobody_out(cluster: Cluster) -> None:
+    # test_rest_listener.py checks that a request does not wait for idle connections to time out.
+    with stranger.idle_connections(cluster.rest, b"GET /jobs HT", 1500):
+        assert cluster.get("/overview")["taskmanagers"] == 1
+
+
+class _Careless(http.client.HTTPConnection):
+    """Sends paths that are no ASCII."""
+
+    def _encode_request(self, request: str) -> bytes:
+        return request.encode("latin-1")
+
+
+@pytest.mark.slow
+def test_ten_thousand_strange_requests_are_no_failure_of_the_server(cluster: Cluster) -> None:
+    """No answer is a 500, whoever asks: these come from the owner, who is let further in."""
+    templates = [
+        re.sub(r"\{(\w+)(?::\w+)?\}", "{}", one) for one in _paths(cluster) if "yarn-" not in one
+    ]
+    odd = [
+        "",
+        "0",
+        "-1",
+        "9" * 5000,
+        "a" * 300,
+        "%00",
+        "%ff",
+        "..",
+        "%0a",
+        "é",
+        "[",
+        cluster.job_id,
+    ]
+    keys = ["start", "get", "agg", "subtasks", "maxExceptions", "mode", "jobs", "x"]
+    headers = [
+        {},
+        {"Range": "bytes=" + "9" * 5000 + "-"},
+        {"Range": "bytes=-0"},
+        {"Origin": "http://["},
+    ]
+
+    def ask(seed: int) -> Counter[int]:
+        """The statuses of 625 requests."""
+        rng, seen = random.Random(seed), Counter[int]()
+        connection = _Careless("127.0.0.1", cluster.port, timeout=DEADLINE_S)
+        for _ in range(625):
+            template = rng.choice(templates)
+            path = template.format(*(rng.choice(odd) for _ in range(template.count("{}"))))
+            query = [f"{rng.choice(keys)}={rng.choice(odd)}" for _ in range(rng.randrange(3))]
+            target = (path + "?" + "&".join(query)).encode().decode("latin-1")
+            body = rng.choice([b"", b"{", b"null", b'{"position": 1e999}', rng.randbytes(50)])
+            method = rng.choice(["GET", "HEAD", "POST", "PUT", "OPTIONS", "TRACE"])
+            if method == "PUT" and path.endswith(f"/jobs/{cluster.job_id}"):
+                continue  # so the owner cancels the job
+            connection.putrequest(method, "/" + target.lstrip("/"), skip_accept_encoding=True)
+            for name, value in {**rng.choice(headers), "Content-Length": str(len(body))}.items():
+                connection.putheader(name, value)
+            try:
+                connection.endheaders(body)
+                answer = connection.getresponse()
+                answer.read()
+                seen[answer.status] += 1
+            except ConnectionError:  # refused before it had been heard out
+                connection.close()
+        connection.close()
+        return seen
+
+    with ThreadPoolExecutor(16) as pool:
+        seen = sum(pool.map(ask, range(16)), Counter[int]())
+    assert max(seen) < 500, seen
+    assert {200, 400, 404} <= set(seen), seen
+
+
+def _paths(cluster: Cluster) -> list[str]:
+    from flowyarn.common.configuration import Configuration
+    from flowyarn.system.clock import SystemClock
+    from flowyarn_engine.jobmanager.job_manager import JobManager
+    from flowyarn_engine.rest.cluster_handlers import ClusterHandlers
+    from flowyarn_engine.rest.handlers import JobHandlers
+    from flowyarn_engine.rest.operation_handlers import OperationHandlers
+    from flowyarn_engine.rest.server import routes
+
+    configuration = Configuration()
+    manager = JobManager(configuration, SystemClock(), epoch="e")
+    jobs = JobHandlers(manager, configuration)
+    cluster_handlers = ClusterHandlers(manager, configuration, None)
+    return [one.path for one in routes(jobs, cluster_handlers, OperationHandlers(manager))]
+
+
+# ------------------------------------------------------------------- who pretends to be the cluster
+
+
+class Pretender:
+    """A server that takes whatever it is sent, and answers as a JobManager would."""
+
+    def __init__(self, host: str) -> None:
+        self.heard: list[tuple[str, str | None, int]] = []
+        heard = self.heard
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def answer(self) -> None:
+                length = int(self.headers.get("Content-Length") or 0)
+                self.rfile.read(length)
+                heard.append((self.command, self.headers.get("Authorization"), length))
+                self.send_response(202)
+                self.end_headers()
+                self.wfile.write(b'{"jobs": [], "jobUrl": "/jobs/' + b"a" * 32 + b'"}')
+
+            do_GET = do_POST = do_PATCH = do_DELETE = answer
+
+            def log_message(self, *arguments: Any) -> None:
+                pass
+
+        self._server = http.server.ThreadingHTTPServer((host, free_port()), Handler)
+        self.port = self._server.server_address[1]
+        self._thread = threading.Thread(target=self._server.serve_forever, args=(0.01,))
+        self._thread.start()
+
+    def close(self) -> None:
+        self._server.shutdown()
+        self._thread.join()
+        self._server.server_close()
+
+
+@pytest.mark.parametrize("command", ["run", "list"])
+def test_a_stranger_behind_an_address_gets_neither_token_nor_program(
+    cluster: Cluster, tmp_path: Path, command: str
+) -> None:
+    pretender = Pretender("127.0.0.1")
+    (tmp_path / "job.py").write_text(
+        "from flowyarn.datastream import StreamExecutionEnvironment\n"
+        "env = StreamExecutionEnvironment.get_execution_environment()\n"
+        "print(list(env.from_collection([1]).execute_and_collect()))\n"
+    )
+    arguments = [command, "-m", f"127.0.0.1:{pretender.port}"]
+    arguments += [str(tmp_path / "job.py")] if command == "run" else []
+    try:
+        done = subprocess.run(
+            [sys.executable, "-m", "flowyarn.cli.main", *arguments],
+            capture_output=True,
+            text=True,
+            timeout=DEADLINE_S,
+        )
+    finally:
+        pretender.close()
+    assert all(token is None and size == 0 for _, token, size in pretender.heard)
+    if command == "run":
+        assert done.returncode == 1 and "may be anybody's" in done.stderr, done.stderr
+        assert pretender.heard == []
+
+
+def _leave(path: str, text: str) -> None:
+    Path(path).write_text(text)
+
+
+@pytest.fixture
+def shared(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """The working folder, to which all may write, as to /tmp; a stranger's modules lie there."""
+    folder = scratch_directory()
+    folder.chmod(0o1777)
+    for name in ("flowyarn", "flowyarn_engine", "grpc", "pip", "yaml"):
+        as_stranger(_leave, f"{folder}/{name}.py", "import os; os._exit(99)")
+    monkeypatch.chdir(folder)
+    yield folder
+    shutil.rmtree(folder)
+
+
+def test_modules_that_a_stranger_leaves_are_not_run(shared: Path, tmp_path: Path) -> None:
+    check_interpreter(sys.executable)
+    requirements = tmp_path / "requirements.txt"
+    requirements.touch()
+    assert pip_install(sys.executable, requirements, None, tmp_path / "site") is None
+    for name in ("jobmanager", "taskmanager"):
+        command = [str(SCRIPTS / f"{name}.sh"), "start-foreground", "--help"]
+        assert "Usage" in subprocess.run(command, capture_output=True, text=True).stdout
+
+
+def test_files_that_a_stranger_leaves_are_neither_believed_nor_written(
+    shared: Path, tmp_path: Path
+) -> None:
+    """In a folder that all may write to, as /tmp was the default once."""
+    victim = tmp_path / "victim"
+    victim.write_text("precious")
+    address = {"rest": "http://127.0.0.1:1", "rpc": "127.0.0.1:2", "pid": os.getpid()}
+    as_stranger(_leave, f"{shared}/flowyarn-1-standalone.json", json.dumps(address))
+    name = os.environ.get("USER") or "root"
+    as_stranger(os.symlink, str(victim), f"{shared}/flowyarn-{name}-standalonesession.pid")
+    conf = tmp_path / "conf"
+    conf.mkdir()
+    (conf / "flow-conf.yaml").write_text(
+        f"rest.port: {free_port()}\njobmanager.rpc.port: {free_port()}\n"
+        f"security.internal.secret-file: {tmp_path}/secret\n"
+    )
+    folders = {"FLOW_PID_DIR": str(shared), "FLOW_CONF_DIR": str(conf), "USER": name}
+    environ = {**os.environ, **folders, "FLOW_LOG_DIR": str(tmp_path / "log")}
+
+    def run(*command: str) -> str:
+        done = subprocess.run(
+            command, env=environ, capture_output=True, text=True, timeout=DEADLINE_S, check=False
+        )
+        return done.stdout + done.stderr
+
+    said = run(str(SCRIPTS / "jobmanager.sh"), "start")
+    assert "Starting" in said, said
+    listed = run(sys.executable, "-P", "-m", "flowyarn.cli.main", "list")
+    assert "No running jobs" in listed, listed
+    assert "Stopping" in run(str(SCRIPTS / "jobmanager.sh"), "stop")
+    assert "no cluster is named" in run(sys.executable, "-P", "-m", "flowyarn.cli.main", "list")
+    assert victim.read_text() == "precious"

@@ -1,0 +1,153 @@
+"""Case files of `flow debug` run no code, and `--mask` leaves no masked value in them."""
+
+from __future__ import annotations
+
+import ast
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pytest
+from commands import flow
+
+from flowyarn.common import Row
+from flowyarn.errors import InputError, OutputError
+from flowyarn.records.failed_call import FailedCall
+from flowyarn.records.literals import plain
+from flowyarn.tools.debug.reproducer import test_of as written_test
+
+pytestmark = pytest.mark.integration
+
+PROGRAM = """
+import shutil
+from flowyarn.datastream import MapFunction, StreamExecutionEnvironment
+class Check(MapFunction):
+    def parse(self, text):
+        return len(text)
+    def map(self, value):
+        return self.parse(value)
+class Cleaner:
+    def __del__(self):
+        open(self.path, "w")
+env = StreamExecutionEnvironment.get_execution_environment()
+env.from_collection(["x"]).map(Check()).name("check").print()
+env.execute()
+"""
+CALL = {
+    **{"job": "job", "operator": "check", "operator_id": "", "error": "ValueError"},
+    **{"function": ("Check.map", 0), "names": ("value",), "arguments": ["open('marker', 'w')"]},
+}
+CARD, IBAN = 4929123456781234, "DE02120300000000202051"
+
+
+def instance(name: str, **attributes: Any) -> dict[str, Any]:
+    return {"arguments": [{"$object": name, "attributes": attributes}]}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"attributes": {"parse": {"$enum": "__builtin__:__dict__", "name": "exec"}}},
+        {"attributes": {"parse": "data in place of a method"}},
+        instance("canary:Class"),
+        instance("__main__:Cleaner", path="marker"),
+        instance("__main__:shutil"),
+        instance("types:FunctionType"),
+        {"arguments": [{"$part": "spec", "attributes": {}}]},
+    ],
+    ids=["alias", "method", "import", "finalizer", "module", "function", "part"],
+)
+def test_case_file_selects_no_code(
+    change: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("job.py").write_text(PROGRAM)
+    Path("canary.py").write_text("open('marker', 'w')")
+    Path("case").write_text(repr(CALL | change))
+    output = flow("debug", "--case", "case", "job.py", code=1)
+    assert "error: " in output and "Traceback" not in output
+    assert not Path("marker").exists()
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"operator": 1},
+        {"function": "exec"},
+        {"at_ms": 10**30},
+        {"state": [("name",)]},
+        {"unknown": 1},
+        {"arguments": [{"$object": 1, "attributes": {}}]},
+        {"arguments": [{"$unknown": 1}]},
+        {"arguments": [{1: 2}]},
+        {"arguments": [{"$dict": [1]}]},
+        {"arguments": [...]},
+    ],
+)
+def test_case_file_is_validated(change: dict[str, Any]) -> None:
+    with pytest.raises(InputError, match="no failed call"):
+        FailedCall(repr(CALL | change).replace("Ellipsis", "..."))
+
+
+def test_generated_test_contains_the_case_only_as_a_literal() -> None:
+    payload = '"""; injected(); """\n\'\'\'\ninjected()\\'
+    call = FailedCall(CALL | {"operator": payload, "error": payload, "function": (payload, 0)})
+    tree = ast.parse(written_test(call, Path("test.py"), Path("job.py"), [payload], None))
+    names = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
+    assert names == {"CALL", "FailedCall", "Path", "__file__", "program"}
+
+
+def masked(record: Any, **more: Any) -> FailedCall:
+    return FailedCall(CALL | {"arguments": [plain(record)], **more}).masked(("secret",))
+
+
+@pytest.mark.parametrize(
+    "secret", [CARD, IBAN, Decimal(CARD), IBAN.encode(), {"iban": [IBAN]}, {IBAN: 1}]
+)
+def test_mask_replaces_a_value_wherever_it_occurs(secret: Any) -> None:
+    value = CARD if isinstance(secret, int | Decimal) else IBAN
+    record = {
+        "secret": secret,
+        "note": f"to{value}.".lower(),
+        "raw": f"id={value}".encode(),
+        "row": Row(text=f"[{value}]"),
+        "by_value": {f"user:{value}": 1, (str(value),): 2},
+    }
+    key = value if type(secret) in (int, str) else str(value)
+    state = [("last", "value", False, [key])]
+    call = masked(record, key=key, state=state, error=f"KeyError: {value!r}")
+    assert str(value).lower() not in call.text.lower()
+    assert call.said["state"][0][3] == [call.said["key"]]
+
+
+def test_mask_keeps_short_values_out_of_other_words() -> None:
+    [record] = masked({"secret": "ann", "note": "ann plans an annual visit"}).said["arguments"]
+    assert record == {"secret": "secret-1", "note": "secret-1 plans an annual visit"}
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        Decimal(CARD),
+        CARD * 100 + 7,
+        pa.table({"card": [CARD]}),
+        pa.table({"a": [{"secret": "other"}]}),
+    ],
+)
+def test_mask_rejects_a_value_that_it_cannot_replace(other: Any) -> None:
+    with pytest.raises(OutputError, match="cannot be replaced"):
+        masked({"secret": CARD, "other": other})
+
+
+def test_mask_writes_no_test_whose_result_has_the_value(tmp_path: Path) -> None:
+    (tmp_path / "job.py").write_text(PROGRAM.replace("len(text)", repr(f"owner of {IBAN}")))
+    (tmp_path / "case").write_text(repr(CALL | {"arguments": [IBAN]}))
+    options = ("--case", tmp_path / "case", "--mask", "value", "--test", tmp_path / "test.py")
+    assert "cannot be replaced" in flow("debug", *options, tmp_path / "job.py", code=1)
+    assert not (tmp_path / "test.py").exists()
+
+
+def test_mask_rejects_damaged_arrow_data() -> None:
+    with pytest.raises(InputError, match="damaged Arrow data"):
+        masked({"secret": CARD}, key={"$arrow": "x", "as": "pyarrow.Table"})

@@ -1,0 +1,596 @@
+"""`flow debug`: calls of users' functions that failed are made again, whatever calls them."""
+
+import asyncio
+import datetime
+import os
+import pty
+import random
+import re
+import runpy
+import signal
+import subprocess
+import sys
+import time
+import traceback
+from collections.abc import Callable
+from decimal import Decimal
+from pathlib import Path
+
+import pytest
+from processes import await_condition
+from standalone import StandaloneCluster
+
+from flowyarn.client.failed_calls import calls_of, find_local, unpack
+from flowyarn.common import Configuration, Row, Time, Types, WatermarkStrategy
+from flowyarn.datastream import (
+    AggregateFunction,
+    AsyncDataStream,
+    AsyncFunction,
+    BroadcastProcessFunction,
+    CoProcessFunction,
+    KeyedProcessFunction,
+    MapFunction,
+    ProcessWindowFunction,
+    StreamExecutionEnvironment,
+)
+from flowyarn.datastream.connectors import NumberSequenceSource
+from flowyarn.datastream.state import (
+    ListStateDescriptor,
+    MapStateDescriptor,
+    ReducingStateDescriptor,
+    ValueStateDescriptor,
+)
+from flowyarn.datastream.window import EventTimeSessionWindows, TumblingEventTimeWindows
+from flowyarn.errors import FlowyarnError
+from flowyarn.records.failed_call import FailedCall
+from flowyarn.table import AggregateFunction as TableAggregate
+from flowyarn.table import DataTypes, StreamTableEnvironment
+from flowyarn.table.udf import udaf, udf, udtf
+from flowyarn.testing import CollectSink
+from flowyarn.testing.failed_call_replay import call_again
+from flowyarn.tools.deployed_program import DeployedProgram
+from flowyarn_engine.entrypoint.job_state import local_failed_calls
+
+PAYMENTS = [
+    {"card": f"c{n % 3}", "amount": n, "at": n * 1000, "day": datetime.date(2026, 12, 1 + n)}
+    for n in range(1, 8)
+] + [{"card": "c1", "amount": 0, "at": 9000, "day": None}]
+
+
+class Ratio(MapFunction):
+    def open(self, runtime_context):
+        self.seen = []
+
+    def map(self, value):
+        value = dict(value)
+        self.seen.append(value["amount"])
+        return 1 / value["amount"]
+
+
+class Usual(KeyedProcessFunction):
+    def open(self, runtime_context):
+        self.last = runtime_context.get_list_state(ListStateDescriptor("last", Types.LONG()))
+        self.paid = runtime_context.get_state(ValueStateDescriptor("paid", Types.LONG()))
+        self.days = runtime_context.get_map_state(
+            MapStateDescriptor("days", Types.LONG(), Types.PICKLED_BYTE_ARRAY())
+        )
+        self.most = runtime_context.get_reducing_state(
+            ReducingStateDescriptor("most", max, Types.LONG())
+        )
+
+    def process_element(self, value, ctx):
+        if not value["amount"]:
+            raise ValueError(self.said(ctx))
+        self.last.add(value["amount"])
+        self.paid.update((self.paid.value() or 0) + value["amount"])
+        self.days.put(value["amount"], value["day"])
+        self.most.add(value["amount"])
+
+    def said(self, ctx):
+        days = sorted(self.days.items())
+        return f"{ctx.get_current_key()} {list(self.last.get())} {self.paid.value()} {days}"
+
+
+class Unready(MapFunction):
+    def open(self, runtime_context):
+        self.rate = 1 / len(runtime_context.get_task_name()[:0])
+
+    def map(self, value):
+        return value
+
+
+class Asked(AsyncFunction):
+    async def async_invoke(self, value):
+        await asyncio.sleep(0)
+        return [1 / value["amount"]]
+
+
+class Late(KeyedProcessFunction):
+    def process_element(self, value, ctx):
+        ctx.timer_service().register_event_time_timer(value["at"] + 1)
+
+    def on_timer(self, timestamp, ctx):
+        if ctx.get_current_key() == "c2":
+            raise ValueError(f"{timestamp} {ctx.get_current_key()} {ctx.timestamp()}")
+
+
+class Both(CoProcessFunction):
+    def process_element1(self, value, ctx):
+        return [value]
+
+    def process_element2(self, value, ctx):
+        return [1 / value["amount"]]
+
+
+class Mean(AggregateFunction):
+    def create_accumulator(self):
+        return Row(total=0, count=0)
+
+    def add(self, value, accumulator):
+        return Row(total=accumulator.total + value["amount"], count=1 / value["amount"])
+
+    def get_result(self, accumulator):
+        return accumulator.total
+
+    def merge(self, a, b):
+        return a
+
+
+class Spread(ProcessWindowFunction):
+    def process(self, key, context, elements):
+        amounts = [one["amount"] for one in elements]
+        yield key, context.window().start, max(amounts) / min(amounts)
+
+
+class Limits(BroadcastProcessFunction):
+    descriptor = MapStateDescriptor("limits", Types.STRING(), Types.LONG())
+
+    def process_element(self, value, ctx):
+        yield value["amount"] / (ctx.get_broadcast_state(self.descriptor).get("least") or 0)
+
+    def process_broadcast_element(self, value, ctx):
+        ctx.get_broadcast_state(self.descriptor).put("least", 0)
+
+
+class Sum(TableAggregate):
+    def create_accumulator(self):
+        return [0]
+
+    def accumulate(self, accumulator, value):
+        accumulator[0] += 1 / value
+
+    def get_value(self, accumulator):
+        return accumulator[0]
+
+
+@udf(result_type=DataTypes.DOUBLE())
+def part_of(amount, day):
+    return float(Decimal(1) / amount)
+
+
+@udtf(result_types=[DataTypes.DOUBLE()])
+def parts(amount):
+    yield 1 / amount
+
+
+def keyed(stream):
+    return stream.key_by(lambda one: one["card"])
+
+
+def timed(stream):
+    strategy = WatermarkStrategy.for_monotonous_timestamps()
+    strategy = strategy.with_timestamp_assigner(lambda one, _: one["at"])
+    return stream.assign_timestamps_and_watermarks(strategy)
+
+
+def windows(stream):
+    return keyed(timed(stream)).window(TumblingEventTimeWindows.of(Time.seconds(20)))
+
+
+def query(text):
+    def make(stream):
+        t_env = StreamTableEnvironment.create(stream.get_execution_environment())
+        typed = stream.map(
+            lambda one: Row(one["amount"], one["day"]),
+            Types.ROW_NAMED(["amount", "day"], [Types.LONG(), Types.SQL_DATE()]),
+        )
+        t_env.create_temporary_view("payments", typed)
+        t_env.create_temporary_function("part_of", part_of)
+        t_env.create_temporary_function("parts", parts)
+        total = udaf(Sum(), result_type=DataTypes.DOUBLE())
+        t_env.create_temporary_function("total", total)
+        return t_env.to_changelog_stream(t_env.sql_query(text))
+
+    return make
+
+
+def limited(stream):
+    env = stream.get_execution_environment()
+    limits = env.from_collection([1]).broadcast(Limits.descriptor)
+    return stream.connect(limits).process(Limits())
+
+
+def joined(stream):
+    other = timed(stream).key_by(lambda one: one["card"])
+    return (
+        timed(stream)
+        .join(other)
+        .where(lambda one: one["card"])
+        .equal_to(lambda one: one["card"])
+        .window(EventTimeSessionWindows.with_gap(Time.seconds(20)))
+        .apply(lambda left, right: left["amount"] / right["amount"])
+    )
+
+
+KINDS = {
+    "map": lambda stream: stream.map(Ratio()),
+    "lambda": lambda stream: stream.map(lambda one: 1 / one["amount"]),
+    "builtin": lambda stream: stream.map(lambda one: one["day"] and "1" or "?").map(int),
+    "filter": lambda stream: stream.filter(lambda one: 1 / one["amount"] > 0),
+    "flat_map": lambda stream: stream.flat_map(lambda one: [1 / one["amount"]]),
+    "process": lambda stream: keyed(stream).process(Usual()),
+    "open": lambda stream: stream.map(Unready()),
+    "async": lambda stream: AsyncDataStream.unordered_wait(stream, Asked(), Time.seconds(9), 2),
+    "second input": lambda stream: stream.connect(stream).process(Both()),
+    "timer": lambda stream: keyed(timed(stream)).process(Late()),
+    "window": lambda stream: windows(stream).process(Spread()),
+    "aggregate": lambda stream: windows(stream).aggregate(Mean()),
+    "reduce": lambda stream: keyed(stream).reduce(
+        lambda a, b: {**a, "amount": a["amount"] / b["amount"]}
+    ),
+    "join": joined,
+    "broadcast": limited,
+    "key": lambda stream: stream.key_by(lambda one: 1 / one["amount"]).map(lambda one: one),
+    "SQL function": query("SELECT part_of(amount, day) FROM payments"),
+    "SQL table function": query("SELECT p FROM payments, LATERAL TABLE(parts(amount)) AS t(p)"),
+    "SQL aggregate": query("SELECT total(amount) FROM payments"),
+}
+
+
+@pytest.fixture
+def run_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("FLOW_RUN_DIR", str(tmp_path / "run"))
+    return tmp_path / "run"
+
+
+def calls_and_dead_letters(job: str, tmp_path: Path) -> Path:
+    folder = find_local(job)
+    assert folder is not None
+    return unpack(local_failed_calls(folder.name) or b"", tmp_path / "calls")
+
+
+def failed(kind: str, *, parallelism: int = 1, backend: str = "hashmap") -> str:
+    """Run a job that fails; what is told of it."""
+    configuration = Configuration()
+    configuration.set_string("state.backend.type", backend)
+    env = StreamExecutionEnvironment.get_execution_environment(configuration)
+    env.set_parallelism(parallelism)
+    KINDS[kind](env.from_collection(PAYMENTS)).print()
+    with pytest.raises(FlowyarnError) as raised:
+        env.execute(kind)
+    return str(raised.value)
+
+
+def check_fails_again(kind: str, told: str) -> FailedCall:
+    """Make the call of a failed job again: it must fail in the same line, with the same words."""
+    folder = find_local(kind)
+    assert folder is not None, "no call was kept"
+    call = FailedCall(calls_of(folder)[0].read_text())
+    program = DeployedProgram(folder)
+    with (
+        pytest.raises((ArithmeticError, ValueError)) as raised,
+        call_again(call, program.graph, program.blob) as again,
+    ):
+        again.prepare()()
+    assert str(raised.value) in told, "another error"
+    if call.said["line"]:
+        last = traceback.extract_tb(raised.value.__traceback__)[-1]
+        assert (last.filename, last.lineno) == tuple(call.said["line"])
+    return call
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_call_fails_again_as_it_did(kind: str, run_folder: Path) -> None:
+    check_fails_again(kind, failed(kind))
+
+
+def test_state_of_a_key_in_rocksdb_at_parallelism_2(run_folder: Path) -> None:
+    call = check_fails_again("process", failed("process", parallelism=2, backend="rocksdb"))
+    state = {name: value for name, _, _, value in call.said["state"]}
+    assert state["last"] == [1, 4, 7] and state["paid"] == 12 and state["most"] == 7
+    assert call.said["key"] == "c1"
+
+
+def test_files_are_the_owners_alone(run_folder: Path) -> None:
+    failed("map")
+    folder = find_local("map")
+    assert folder is not None
+    for path in (folder.parent, *folder.rglob("*")):
+        assert path.stat().st_mode & 0o077 == 0, path
+
+
+@pytest.fixture
+def refunds() -> str:
+    """The program of the guide."""
+    guide = Path(__file__).parents[3] / "docs" / "guides" / "debugging.md"
+    return guide.read_text().partition("```python\n")[2].partition("```")[0]
+
+
+def flow(*arguments: str, said: str = "") -> str:
+    """Run a command on a terminal, and type something; what it has shown."""
+    mine, its = pty.openpty()
+    command = [sys.executable, "-m", "flowyarn.cli.main", *arguments]
+    with subprocess.Popen(command, stdin=its, stdout=its, stderr=its) as process:
+        os.close(its)
+        os.write(mine, said.encode())
+        shown = b""
+        try:
+            while data := os.read(mine, 4096):
+                shown += data
+        except OSError:  # the terminal's other end is closed
+            pass
+        os.close(mine)
+    assert process.returncode == 0, shown.decode()
+    return shown.decode().replace("\r\n", "\n")
+
+
+#: Kinds of failure -> what is asked of pdb, and what it answers.
+ASKED = {
+    "map": ("value['at'], self.seen[:3]", "(9000, [1, 2, 3])"),
+    "filter": ("one['card'], one['at']", "('c1', 9000)"),
+    "process": ("list(self.last.get()), self.paid.value()", "([1, 4, 7], 12)"),
+    "second input": ("value['at'] + 1", "9001"),
+    "timer": ("timestamp, ctx.get_current_key()", "(2001, 'c2')"),
+    "aggregate": ("'total', accumulator.total", "('total', 12)"),
+    "join": ("left['card'], right['at']", "('c1', 9000)"),
+    "async": ("value['at'] + 1", "9001"),
+    "SQL function": ("amount, day", "(0, None)"),
+    "SQL aggregate": ("value, accumulator[0] > 2", "(0, True)"),
+}
+
+
+@pytest.mark.parametrize("kind", ASKED)
+@pytest.mark.slow
+def test_the_command_alone_opens_pdb_at_the_failing_line(kind: str, run_folder: Path) -> None:
+    failed(kind)
+    question, answer = ASKED[kind]
+    shown = flow("debug", said=f"p {question}\nq\n")
+    file, line = re.findall(r"line +(\S+), line (\d+)", shown)[0]
+    assert file == __file__ and f"> {file}({line})" in shown
+    assert f"{answer}\n" in shown.partition("(Pdb)")[2]
+
+
+def test_a_failure_is_debugged_mended_and_kept_as_a_test(
+    run_folder: Path, tmp_path: Path, refunds: str
+) -> None:
+    program, test = tmp_path / "refunds.py", tmp_path / "test_refunds.py"
+    program.write_text(refunds)
+    first = subprocess.run([sys.executable, program], capture_output=True, text=True, check=False)
+    assert "ZeroDivisionError" in first.stderr
+    program.write_text("# what was deployed is another file\n" + refunds)
+    shown = flow("debug", "refund-alerts", said="p value['card'], count\nq\n")
+    assert '-> yield value["card"], total / count' in shown and "('4929-2', 0)" in shown
+
+    program.write_text(refunds.replace("total / count", "total / count if count else None"))
+    shown = flow("debug", "refund-alerts", "--mask", "card", "--test", str(test), str(program))
+    assert "('card-1', None)" in shown
+    assert "4929" not in test.read_text(), "a customer's card"
+    written = runpy.run_path(str(test))["test_refunds_process_element"]
+    written()
+    program.write_text(refunds)
+    with pytest.raises(AssertionError, match="ZeroDivisionError"):
+        written()
+
+
+def test_a_job_of_a_cluster(start_cluster: Callable[..., StandaloneCluster]) -> None:
+    cluster = start_cluster(task_managers=1, slots=2)
+    environment = cluster.environment()
+    KINDS["window"](environment.from_collection(PAYMENTS)).print()
+    with pytest.raises(FlowyarnError, match="ZeroDivisionError"):
+        environment.execute("takings")
+    shown = flow(
+        "debug", "-m", f"localhost:{cluster.rest_port}", "takings", said="p sorted(amounts)\nq\n"
+    )
+    assert "[0, 1, 4, 7]" in shown
+    taken = re.search(
+        r"failed calls are taken job=\w+ by=user (\d+)", cluster.output("job_manager")
+    )
+    assert taken is not None and int(taken[1]) == os.getuid()
+
+
+class Doubled(KeyedProcessFunction):
+    """Fails on every seventh number, in one way or another."""
+
+    def process_element(self, value, ctx):
+        if value % 70 == 7:
+            raise ValueError(f"no {value}")
+        yield value
+        if value % 70 == 14:
+            yield 1 / 0
+
+
+def odd(value):
+    if value % 70 == 21:
+        raise ValueError(value)
+    return value
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_records_are_put_aside_once_each(seed: int, run_folder: Path, tmp_path: Path) -> None:
+    """The job fails on the way and goes on from a checkpoint: no record is lost or there twice."""
+    rng = random.Random(seed)
+    count, fails_at = 3000, rng.randrange(500, 3000)
+    configuration = Configuration()
+    for key, value in {
+        "task.failed-records.put-aside": "1000",
+        "execution.checkpointing.interval": "20 ms",
+        "execution.checkpointing.dir": str(tmp_path / "checkpoints"),
+        "restart-strategy.type": "fixed-delay",
+        "restart-strategy.fixed-delay.delay": "1 ms",
+    }.items():
+        configuration.set_string(key, value)
+    env = StreamExecutionEnvironment.get_execution_environment(configuration)
+    env.set_parallelism(seed + 1)
+    fails = tmp_path / "fails"
+    fails.touch()
+
+    def kill_once(value):
+        time.sleep(0.0002)
+        if value == fails_at and fails.exists():
+            fails.unlink()
+            if seed:  # else the job runs in this process
+                os.kill(os.getpid(), signal.SIGKILL)
+            raise SystemExit
+        return value
+
+    numbers = env.from_source(
+        NumberSequenceSource(0, count - 1), WatermarkStrategy.no_watermarks(), "numbers"
+    )
+    given = numbers.map(kill_once).map(odd).filter(odd).flat_map(lambda one: [odd(one)])
+    doubled = given.key_by(lambda one: one % 5).process(Doubled())
+    with doubled.execute_and_collect("numbers") as results:
+        came = sorted(results)
+    folder = calls_and_dead_letters("numbers", tmp_path)
+    aside = [FailedCall.of_file(path) for path in calls_of(folder) if path.parent.name != "calls"]
+    records = sorted(call.said["arguments"][0] for call in aside)
+    assert records == [n for n in range(count) if n % 70 in (7, 14, 21)]
+    assert came == [n for n in range(1, count) if n % 70 not in (7, 14, 21)]
+
+
+class Sieve(KeyedProcessFunction):
+    """Fails on some numbers and timers, until it is mended."""
+
+    def __init__(self, mended):
+        self.mended = mended
+
+    def process_element(self, value, ctx):
+        if value % 70 == 7 and not self.mended:
+            raise ValueError(value)
+        ctx.timer_service().register_event_time_timer(value + 1)
+        yield value, ctx.timestamp()
+
+    def on_timer(self, timestamp, ctx):
+        if timestamp % 70 == 15 and not self.mended:
+            raise ValueError(timestamp)
+        yield "timer", timestamp
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.slow
+def test_a_mended_job_gets_what_was_put_aside(seed: int, run_folder: Path, tmp_path: Path) -> None:
+    """It is killed on the way, and has another parallelism: each record counts once."""
+    rng = random.Random(seed)
+    count, fails = 3000, tmp_path / "fails"
+    strategy = WatermarkStrategy.for_monotonous_timestamps()
+    strategy = strategy.with_timestamp_assigner(lambda one, _: one)
+
+    def kill_once(value):
+        time.sleep(0.0003)
+        if fails.exists() and rng.random() < 0.01:
+            fails.unlink()
+            os.kill(os.getpid(), signal.SIGKILL)
+        return value
+
+    def job(mended, parallelism, more):
+        configuration = Configuration()
+        for key, value in {
+            "task.failed-records.put-aside": "1000",
+            "execution.checkpointing.interval": "20 ms",
+            "execution.checkpointing.dir": str(tmp_path / "checkpoints"),
+            "restart-strategy.type": "fixed-delay",
+            "restart-strategy.fixed-delay.delay": "1 ms",
+            "execution.state-recovery.ignore-unclaimed-state": "true",
+            **more,
+        }.items():
+            configuration.set_string(key, value)
+        env = StreamExecutionEnvironment.get_execution_environment(configuration)
+        env.set_parallelism(parallelism)
+
+        def sieved(value):
+            if value % 70 == 21 and not mended:
+                raise ValueError(value)
+            return value
+
+        numbers = env.from_source(NumberSequenceSource(0, count - 1), strategy, "numbers")
+        given = numbers.uid("numbers").map(kill_once).map(sieved).uid("sieved")
+        sink = CollectSink()
+        given.key_by(lambda one: one % 5).process(Sieve(mended)).uid("sieve").sink_to(sink).uid(
+            str(mended)
+        )
+        return env.execute_async("numbers"), sink
+
+    first, before = job(False, seed + 1, {})
+    await_condition(lambda: len(before.records) > rng.randrange(200, 3000))
+    savepoint = first.stop_with_savepoint(False, str(tmp_path)).result()
+    folder = calls_and_dead_letters("numbers", tmp_path)
+    fails.touch()
+    more = {
+        "execution.state-recovery.path": savepoint,
+        "execution.state-recovery.put-aside-records": str(folder),
+    }
+    second, after = job(True, 3 - seed, more)
+    second.get_job_execution_result().result()
+    came = before.records + after.records
+    assert not fails.exists(), "it was not killed"
+    assert sorted(one for one in came if one[0] != "timer") == [(n, n) for n in range(count)]
+    assert sorted(n for name, n in came if name == "timer") == list(range(1, count + 1))
+
+
+class Hasty(KeyedProcessFunction):
+    """Changes its state before it fails."""
+
+    def open(self, runtime_context):
+        self.seen = runtime_context.get_list_state(ListStateDescriptor("seen", Types.LONG()))
+
+    def process_element(self, value, ctx):
+        self.seen.add(value)
+        if value == 5:
+            raise ValueError(list(self.seen.get()))
+
+
+def test_the_second_failure_has_state_as_it_was_before(run_folder: Path) -> None:
+    configuration = Configuration()
+    configuration.set_string("restart-strategy.type", "fixed-delay")
+    configuration.set_string("restart-strategy.fixed-delay.attempts", "1")
+    configuration.set_string("restart-strategy.fixed-delay.delay", "1 ms")
+    env = StreamExecutionEnvironment.get_execution_environment(configuration)
+    env.set_parallelism(1)
+    env.from_collection([1, 2, 3, 5]).key_by(lambda one: one % 2).process(Hasty()).print()
+    with pytest.raises(FlowyarnError, match=re.escape("[1, 3, 5]")):
+        env.execute("hasty")
+    folder = find_local("hasty")
+    assert folder is not None
+    second, first = [FailedCall.of_file(path).said["state"][0][3] for path in calls_of(folder)]
+    assert (first, second) == ([1, 3, 5], [1, 3])
+
+
+OWN_CLASSES = """
+from dataclasses import dataclass
+from enum import Enum
+from flowyarn.datastream import StreamExecutionEnvironment
+
+class Kind(Enum):
+    REFUND = 1
+
+@dataclass
+class Payment:
+    kind: Kind
+    amount: float
+
+    def share(self):
+        return 1 / self.amount
+
+env = StreamExecutionEnvironment.get_execution_environment()
+env.from_collection([Payment(Kind.REFUND, 0)]).map(lambda one: one.share()).print()
+env.execute("shares")
+"""
+
+
+def test_records_of_the_programs_own_classes(run_folder: Path, tmp_path: Path) -> None:
+    program = tmp_path / "shares.py"
+    program.write_text(OWN_CLASSES)
+    subprocess.run([sys.executable, program], capture_output=True, check=False)
+    shown = flow("debug", "shares", said="p self.kind\nu\np type(one)\nq\n")
+    assert "<Kind.REFUND: 1>" in shown and "-> return 1 / self.amount" in shown
+    program.write_text(OWN_CLASSES.replace("return 1 /", "return 1 +"))
+    assert "gives     1" in flow("debug", "shares", str(program))

@@ -1,0 +1,345 @@
+"""`flow rehearse`: two versions of a job read the same input from the same state."""
+
+from __future__ import annotations
+
+import ast
+import json
+import os
+import random
+import re
+import signal
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from commands import TAKINGS, committed, flow, sales, write
+from kafka_server import KafkaServer
+from processes import await_condition
+from standalone import StandaloneCluster
+
+from flowyarn.client.failed_calls import find_local
+from flowyarn.common import Configuration, SimpleStringSchema, WatermarkStrategy
+from flowyarn.datastream import StreamExecutionEnvironment
+from flowyarn.datastream.connectors.kafka import KafkaSource
+
+pytestmark = pytest.mark.integration
+
+_GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "rehearsing.md"
+
+
+def programs(folder: Path) -> tuple[Path, Path]:
+    """Both versions of the guide."""
+    old, change = re.findall("```python\n(.*?)```", _GUIDE.read_text(), re.DOTALL)
+    key_by = "stream = stream.key_by"
+    new = old.replace(key_by, change + key_by)
+    assert new != old
+    paths = folder / "old.py", folder / "new.py"
+    for path, text in zip(paths, (old, new), strict=True):
+        path.write_text(text)
+    return paths
+
+
+def payments(rng: random.Random, start: int, count: int) -> list[dict[str, Any]]:
+    return [
+        {"id": n, "account": rng.randrange(20), "amount": n, "cancelled": rng.random() < 0.02}
+        for n in range(start, start + count)
+    ]
+
+
+def balances(records: Iterable[dict[str, Any]], start: dict[int, int]) -> dict[int, int]:
+    """What the job gives, in plain Python: a balance by the payment's id."""
+    state, given = dict(start), {}
+    for one in records:
+        state[one["account"]] = state.get(one["account"], 0) + one["amount"]
+        given[one["id"]] = state[one["account"]]
+    start.update(state)
+    return given
+
+
+def rows(lines: Iterable[str]) -> dict[int, int]:
+    told = [json.loads(line) for line in lines]
+    assert len({one["id"] for one in told}) == len(told), "a row is there twice"
+    return {one["id"]: one["balance"] for one in told}
+
+
+def written(sink: Path) -> dict[int, int]:
+    """What a job has committed."""
+    return rows(committed(sink))
+
+
+@pytest.mark.parametrize("parallelism", [pytest.param(1, marks=pytest.mark.slow), 3])
+def test_a_new_version_against_a_running_job(
+    parallelism: int, start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
+) -> None:
+    """The old version gives what the live job has written, though that was killed on the way."""
+    rng = random.Random(parallelism)
+    cluster = start_cluster(task_managers=1, slots=parallelism)
+    where = "-m", f"localhost:{cluster.rest_port}"
+    old, new = programs(tmp_path)
+    source, sink = tmp_path / "payments", tmp_path / "balances"
+    source.mkdir()
+    before = payments(rng, 0, 2000)
+    after = payments(rng, 2000, 2000)
+
+    write(source, "a", before)
+    options = "-d", "-p", parallelism, "-D", "execution.checkpointing.interval=100ms"
+    told = flow("run", *where, *options, old, source, sink)
+    job_id = told.partition("JobID ")[2][:32]
+    await_condition(lambda: len(written(sink)) == 2000)
+    told = flow("savepoint", *where, job_id, tmp_path)
+    savepoint = told.partition("Path: ")[2].splitlines()[0]
+    os.kill(cluster.family()[-1].pid, signal.SIGKILL)
+    write(source, "b", after)
+    await_condition(lambda: len(written(sink)) == 4000)
+
+    kept = tmp_path / "kept"
+    more = "--since", savepoint, "--by", "id", "--keep", kept
+    told = flow("rehearse", *where, "--against", "balances", *more, new, source, sink, code=1)
+
+    state: dict[int, int] = {}
+    balances(before, state)
+    expected = balances([one for one in after if not one["cancelled"]], dict(state))
+    was = balances(after, state)
+    runs = [(kept / name / "balances.rows").read_text().splitlines() for name in ("old", "new")]
+    assert [rows(map(ast.literal_eval, lines)) for lines in runs] == [was, expected]
+    assert was == {n: balance for n, balance in written(sink).items() if n >= 2000}
+    same = sum(was[n] == balance for n, balance in expected.items())
+    gone, changed = len(was) - len(expected), len(expected) - same
+    assert f"{same:,} rows as before, {changed:,} changed, {gone:,} gone, 0 new" in told
+
+
+def kept_rows(kept: Path, sink: str) -> list[Any]:
+    """What the old version gave in a rehearsal."""
+    return [*map(ast.literal_eval, (kept / "old" / f"{sink}.rows").read_text().splitlines())]
+
+
+@pytest.mark.slow
+def test_windows_are_rehearsed_by_jobs_of_the_cluster(
+    start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
+) -> None:
+    cluster = start_cluster(task_managers=1, slots=4)
+    where = "-m", f"localhost:{cluster.rest_port}"
+    options = *where, "-p", 2, "-D", "execution.checkpointing.interval=100ms"
+    old, new, source, sink = (tmp_path / name for name in ("old.py", "new.py", "sales", "takings"))
+    old.write_text(TAKINGS)
+    without = 'sales.filter(lambda one: one["amount"] not in (70, 200)).set_parallelism(1).key_by'
+    new.write_text(TAKINGS.replace("sales.key_by", without))
+    write(source, "a", sales(0, 90))
+    job_id = flow("run", "-d", *options, old, source, sink).partition("JobID ")[2][:32]
+    await_condition(lambda: len(committed(sink)) == 5, 60, 0.05)
+    told = flow("savepoint", *where, job_id, tmp_path / "savepoints")
+    savepoint = Path(told.partition("Path: ")[2].splitlines()[0])
+    write(source, "b", sales(90, 300))
+
+    more = "--against", "takings", "--since", savepoint, "--by", "shop,minute", "--on-cluster"
+    kept = tmp_path / "kept"
+    told = flow("rehearse", new, source, sink, *options, *more, "--keep", kept, code=1)
+    # The sale of 70 is in a window that was open at the savepoint: both versions have it.
+    assert "takings: 19 rows as before, 1 changed, 0 gone, 0 new\n  shop 0, minute 3\n" in told
+    assert "minutes: those that begin at 1970-01-01 00:01:00\n" in told
+    assert re.search(r"^old .* MB +[1-9][0-9.]* k?B +0$", told, re.MULTILINE), "the size of state"
+    assert "takings (tried out: new) (FINISHED)" in flow("list", "-a", *where)
+    assert list(savepoint.parent.iterdir()) == [savepoint]
+    write(source, "c", sales(400, 401))
+    await_condition(lambda: len(committed(sink)) == 25, 60, 0.05)
+    live = [line for line in committed(sink) if json.loads(line)["minute"] > 0]
+    assert sorted(kept_rows(kept, "takings")) == sorted(live)
+
+
+ALERTS = """
+CREATE TABLE readings (id INT, degrees INT) WITH ('connector' = 'kafka', 'format' = 'json',
+  'properties.bootstrap.servers' = '{}', 'topic' = '{}', 'scan.startup.mode' = 'earliest-offset');
+CREATE TABLE alerts (id INT, degrees INT) WITH ('connector' = 'filesystem', 'format' = 'json',
+  'path' = '{}', 'sink.rolling-policy.rollover-interval' = '1 ms');
+INSERT INTO alerts SELECT * FROM readings WHERE degrees > 80;
+"""
+
+
+def test_a_query_of_kafka(
+    start_cluster: Callable[..., StandaloneCluster], kafka: KafkaServer, tmp_path: Path
+) -> None:
+    where = "-m", f"localhost:{start_cluster(task_managers=1, slots=1).rest_port}"
+    old, new, sink, kept = (tmp_path / name for name in ("old.sql", "new.sql", "alerts", "kept"))
+    topic = kafka.new_topic(1)
+    old.write_text(ALERTS.format(kafka.address, topic, sink))
+    new.write_text(old.read_text().replace("> 80", "> 78"))
+    readings = [json.dumps({"id": n, "degrees": n % 100}) for n in range(300)]
+    kafka.write(topic, readings[:100], partition=0)
+    told = flow("run", "-d", *where, "-D", "execution.checkpointing.interval=100ms", old)
+    job_id = re.findall("[0-9a-f]{32}", told)[0]
+    await_condition(lambda: len(committed(sink)) == 19, 60, 0.05)
+    savepoint = flow("savepoint", *where, job_id, tmp_path).partition("Path: ")[2].splitlines()[0]
+    kafka.write(topic, readings[100:], partition=0)
+    await_condition(lambda: len(committed(sink)) == 57, 60, 0.05)
+
+    more = "--against", job_id, "--since", savepoint, "--by", "id", "--keep", kept
+    told = flow("rehearse", *where, *more, new, code=1)
+    assert "alerts: 38 rows as before, 0 changed, 0 gone, 4 new" in told
+    live = [list(one.values()) for one in map(json.loads, committed(sink)) if one["id"] >= 100]
+    assert sorted(list(row["$Row"]) for row in kept_rows(kept, "alerts")) == sorted(live)
+
+
+@pytest.mark.slow
+def test_a_version_takes_the_jobs_place_or_the_old_one_goes_on(
+    start_cluster: Callable[..., StandaloneCluster], tmp_path: Path
+) -> None:
+    cluster = start_cluster(task_managers=1, slots=1)
+    options = [
+        *("-m", f"localhost:{cluster.rest_port}", "-D", "execution.checkpointing.interval=100ms"),
+        *("-D", f"execution.checkpointing.savepoint-dir={tmp_path}/savepoints"),
+    ]
+    old, new = programs(tmp_path)
+    bad = tmp_path / "bad.py"  # goes well in a rehearsal only
+    fails = "import os\n        os.environ['FLOWYARN_REHEARSAL']\n        self.balance ="
+    bad.write_text(old.read_text().replace("self.balance =", fails, 1))
+    source, sink = tmp_path / "payments", tmp_path / "balances"
+    source.mkdir()
+    rng = random.Random(1)
+    expected: dict[int, int] = {}
+    state: dict[int, int] = {}
+
+    def feed(start: int, *, cancelled: bool) -> None:
+        """Have the job count some more, with those that are cancelled or without."""
+        some = payments(rng, start, 500)
+        write(source, str(start), some)
+        counted = [one for one in some if cancelled or not one["cancelled"]]
+        expected.update(balances(counted, state))
+        await_condition(lambda: written(sink) == expected)
+
+    def promote(version: Path, *more: object, code: int = 0) -> str:
+        against = "--against", "balances", "--promote", *more
+        return flow("rehearse", *options, *against, version, source, sink, code=code)
+
+    flow("run", "-d", *options, old, source, sink)
+    feed(0, cancelled=True)
+    told = promote(bad, "--for", "0 s", code=1)
+    assert "KeyError" in told
+    job_id = told.partition("the old version runs on as job ")[2][:32]
+    told = flow("savepoint", *options[:2], job_id, tmp_path)
+    savepoint = told.partition("Path: ")[2].splitlines()[0]
+    feed(500, cancelled=True)
+    assert "Not promoted" in promote(new, "--since", savepoint, code=1)
+    feed(1000, cancelled=True)
+    promote(new, "--since", savepoint, "--yes")
+    feed(1500, cancelled=False)
+
+
+PINGS = """
+import socket, time
+from flowyarn.datastream import StreamExecutionEnvironment
+
+def ping(value):
+    socket.create_connection(("localhost", PORT)).close()
+    return value, time.time_ns() if value == 3 else 0
+
+env = StreamExecutionEnvironment.get_execution_environment()
+env.from_collection([1, 2, 3]).map(ping).print()
+env.execute()
+"""
+
+
+def test_functions_reach_nobody_unless_allowed(tmp_path: Path, kafka: KafkaServer) -> None:
+    program = tmp_path / "pings.py"
+    program.write_text(PINGS.replace("PORT", kafka.address.rpartition(":")[2]))
+    against = "rehearse", "--against", program
+    told = flow(*against, program, code=1)
+    assert "ping() would connect to localhost (pings.py, line 6)" in told
+    told = flow(*against, "--allow", "localhost", "--by", "0", program)
+    assert "2 rows as before, 0 changed, 0 gone, 0 new" in told
+    assert "2 rows differ between two runs of the old version" in told
+
+
+QUIET = """
+import asyncio, contextlib, urllib.request
+from flowyarn.common import Time
+from flowyarn.datastream import AsyncDataStream, AsyncFunction, StreamExecutionEnvironment
+
+def tell(value):
+    with contextlib.suppress(Exception):
+        urllib.request.urlopen("http://127.0.0.2:1/")
+    return value
+
+class Ask(AsyncFunction):
+    async def async_invoke(self, value):
+        await asyncio.create_task(asyncio.open_connection("127.0.0.3", 1))
+
+env = StreamExecutionEnvironment.get_execution_environment()
+told = env.from_collection([1]).map(tell)
+AsyncDataStream.unordered_wait(told, Ask(), Time.seconds(30), 1).print()
+env.execute()
+"""
+
+
+def test_connections_are_named_though_errors_are_caught_or_in_tasks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("no_proxy", "*")
+    program = tmp_path / "quiet.py"
+    program.write_text(QUIET)
+    told = flow("rehearse", "--against", program, program, code=1)
+    assert "tell() would connect to 127.0.0.2 (quiet.py, line 8)" in told
+    assert "pass --allow 127.0.0.2 --allow 127.0.0.3" in told
+
+
+def test_records_that_are_put_aside_are_counted_and_not_kept(tmp_path: Path) -> None:
+    old, new = tmp_path / "old.py", tmp_path / "new.py"
+    old.write_text(
+        "from flowyarn.datastream import StreamExecutionEnvironment\n"
+        "env = StreamExecutionEnvironment.get_execution_environment()\n"
+        "env.from_collection([1, 2, 2, 3]).map(lambda one: 0 // one).print()\n"
+        "env.execute('parts')\n"
+    )
+    new.write_text(old.read_text().replace("// one", "// (one - 2)"))
+    told = flow("rehearse", "-D", "task.failed-records.put-aside=9", "--against", old, new, code=1)
+    assert re.search(r"^old .* 0\nnew .* 2  2 ZeroDivisionError in Map$", told, re.MULTILINE)
+    assert find_local("parts") is find_local("parts (tried out: new)") is None
+
+
+def test_what_cannot_be_read_again_is_refused(tmp_path: Path) -> None:
+    program = tmp_path / "job.py"
+    program.write_text(
+        "from flowyarn.datastream import StreamExecutionEnvironment\n"
+        "env = StreamExecutionEnvironment.get_execution_environment()\n"
+        "env.socket_text_stream('localhost', 1).print()\n"
+        "env.execute()\n"
+    )
+    assert "again" in flow("rehearse", "--against", program, program, code=1)
+
+
+def test_kafka_is_read_again_to_the_same_end(kafka: KafkaServer, tmp_path: Path) -> None:
+    topic = kafka.new_topic(2)
+    kafka.write(topic, list("ab"), partition=0)
+    builder = KafkaSource.builder().set_bootstrap_servers(kafka.address).set_topics(topic)
+    source = builder.set_value_only_deserializer(SimpleStringSchema()).build()
+
+    def read(one: KafkaSource, savepoint: str = "") -> tuple[list[str], str]:
+        """What is read, until the end or until all is there; and a savepoint of that moment."""
+        configuration = Configuration()
+        if savepoint:
+            configuration.set_string("execution.state-recovery.path", savepoint)
+            ignores = "execution.state-recovery.ignore-unclaimed-state"  # that of the other sink
+            configuration.set_string(ignores, "true")
+        env = StreamExecutionEnvironment.get_execution_environment(configuration)
+        env.set_parallelism(1)
+        stream = env.from_source(one, WatermarkStrategy.no_watermarks(), "kafka").uid("kafka")
+        results = stream.execute_and_collect()
+        if one is not source:
+            with results:
+                return sorted(results), ""
+        found = [next(results), next(results)]
+        client = results._client  # type: ignore[attr-defined]
+        path = client.trigger_savepoint(str(tmp_path)).result()
+        results.close()
+        return sorted(found), path
+
+    found, savepoint = read(source)
+    assert found == ["a", "b"]
+    kafka.write(topic, list("cd"), partition=0)
+    kafka.write(topic, list("e"), partition=1)
+    ends: dict[str, Any] = {}
+    again = source.read_again(ends)
+    kafka.write(topic, list("fg"), partition=0)
+    kafka.write(topic, list("h"), partition=1)
+    assert read(again, savepoint)[0] == ["c", "d", "e"]
+    assert read(source.read_again(ends))[0] == ["a", "b", "c", "d", "e"]

@@ -1,0 +1,19 @@
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from flowyarn_engine.checkpoint.default_directory_cleanup import limit_leftovers
+
+
+def test_what_was_left_first_goes_first(tmp_path: Path) -> None:
+    for age, job in enumerate(("new", "old", "oldest", "lives")):
+        file = tmp_path / job / "chk-1" / "_metadata"
+        file.parent.mkdir(parents=True)
+        file.write_bytes(b"x" * 100)
+        os.utime(file, (1_000 - age, 1_000 - age))
+    (tmp_path / "lives" / "leader-1").mkdir()
+    limit_leftovers(tmp_path, 200, "new")
+    assert {path.name for path in tmp_path.iterdir()} == {"lives", "new", "old"}
+    limit_leftovers(tmp_path, 0, "new")
+    assert {path.name for path in tmp_path.iterdir()} == {"lives", "new"}, "the newest stays"

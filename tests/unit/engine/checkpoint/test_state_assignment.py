@@ -1,0 +1,133 @@
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import pytest
+
+from flowyarn.errors import StateError
+from flowyarn.records.batch import MAX_WATERMARK
+from flowyarn_engine.checkpoint import metadata_pb2 as pb
+from flowyarn_engine.checkpoint.state_assignment import place
+from flowyarn_engine.keys.groups import key_group_range
+
+MAX_PARALLELISM = 12
+
+
+def operator(*sections: Iterable[pb.StateSection]) -> pb.OperatorMetadata:
+    """An operator whose subtasks wrote these sections."""
+    subtasks = [pb.SubtaskMetadata(sections=one) for one in sections]
+    return pb.OperatorMetadata(
+        parallelism=len(subtasks), max_parallelism=MAX_PARALLELISM, subtasks=subtasks
+    )
+
+
+def keyed(parallelism: int) -> pb.OperatorMetadata:
+    ranges = [key_group_range(one, MAX_PARALLELISM, parallelism) for one in range(parallelism)]
+    return operator(
+        *(
+            [
+                pb.StateSection(
+                    name="sum",
+                    distribution=pb.KEYED,
+                    file=f"{index}.state",
+                    first_key_group=groups.start,
+                    last_key_group=groups.stop - 1,
+                )
+            ]
+            for index, groups in enumerate(ranges)
+        )
+    )
+
+
+def items(*counts: int, distribution: pb.Distribution = pb.LIST) -> pb.OperatorMetadata:
+    return operator(
+        *(
+            [
+                pb.StateSection(
+                    name="splits", distribution=distribution, file=str(index), entries=count
+                )
+            ]
+            for index, count in enumerate(counts)
+        )
+    )
+
+
+@pytest.mark.parametrize("old", [1, 3, 4, 12])
+@pytest.mark.parametrize("new", [1, 2, 3, 5, 12])
+def test_each_key_group_goes_to_its_owner_once(old: int, new: int) -> None:
+    for index, placement in enumerate(place(keyed(old), new)):
+        groups = [group for share in placement.shares for group in share.key_groups or ()]
+        assert groups == list(key_group_range(index, MAX_PARALLELISM, new))
+        for share in placement.shares:
+            assert share.key_groups is not None
+            assert share.section.first_key_group <= share.key_groups.start
+            assert share.key_groups.stop - 1 <= share.section.last_key_group
+
+
+def dealt(operator: pb.OperatorMetadata, parallelism: int) -> list[list[tuple[str, int]]]:
+    """The entries that each subtask gets: of which subtask, and which of its own."""
+    return [
+        [(share.section.file, item) for share in one.shares for item in share.items or ()]
+        for one in place(operator, parallelism)
+    ]
+
+
+def test_list_items_are_dealt_out_in_order() -> None:
+    assert dealt(items(1, 2, 0, 2), 3) == [
+        [("0", 0), ("1", 0)],
+        [("1", 1), ("3", 0)],
+        [("3", 1)],
+    ]
+    assert dealt(items(1), 3) == [[("0", 0)], [], []]
+    assert dealt(items(0, 0), 1) == [[]]
+
+
+def test_with_the_same_parallelism_all_keep_their_items() -> None:
+    assert dealt(items(3, 0), 2) == [[("0", 0), ("0", 1), ("0", 2)], []]
+
+
+def test_union_state_goes_to_all_and_broadcast_state_is_read_once() -> None:
+    for distribution, files in ((pb.UNION, ["0", "1"]), (pb.BROADCAST, ["0"])):
+        for placement in place(items(1, 1, distribution=distribution), 3):
+            assert [share.section.file for share in placement.shares] == files
+
+
+def test_states_of_one_name_are_told_apart() -> None:
+    windows = items(2, 1)
+    windows.subtasks[1].sections[0].namespace = -1
+    assert dealt(windows, 1) == [[("0", 0), ("0", 1), ("1", 0)]]
+    assert dealt(windows, 3) == [[("0", 0), ("1", 0)], [("0", 1)], []]
+
+
+def test_state_of_a_kind_that_is_not_known_is_refused() -> None:
+    with pytest.raises(StateError, match="state 'splits' of Source cannot be restored"):
+        place(pb.OperatorMetadata(name="Source", subtasks=items(1, distribution=9).subtasks), 1)
+
+
+def test_event_time_goes_on_from_the_least() -> None:
+    operator = items(0, 0)
+    first, second = operator.subtasks
+    first.watermark, second.watermark = 5, 3
+    assert [one.watermark for one in place(operator, 2)] == [5, 3]
+    assert [one.watermark for one in place(operator, 3)] == [3, 3, 3]
+    second.watermark = MAX_WATERMARK
+    assert [one.watermark for one in place(operator, 2)] == [5, None]
+    assert [one.watermark for one in place(operator, 1)] == [5]
+    second.ClearField("watermark")
+    assert [one.watermark for one in place(operator, 1)] == [None]
+
+
+def test_only_who_has_nothing_left_to_do_comes_back_ended() -> None:
+    operator = items(0, 0)
+    operator.subtasks[0].ended = True
+    assert [one.ended for one in place(operator, 2)] == [True, False]
+    assert [one.ended for one in place(operator, 1)] == [False]
+    operator.subtasks[1].ended = True
+    assert [one.ended for one in place(operator, 3)] == [True] * 3
+
+
+def test_whole_databases_are_read_before_what_has_changed_since() -> None:
+    changed = pb.StateSection(name="a", distribution=pb.KEYED, file="entries")
+    database = pb.StateSection(name="rocksdb", distribution=pb.KEYED, file="db", shared=["1-a"])
+    [placement] = place(operator([changed, database], [changed, database]), 1)
+    assert [share.section.file for share in placement.shares] == ["db", "db", "entries", "entries"]

@@ -1,0 +1,110 @@
+"""Who leads, by a Lease, over an API server of a few lines (tests/kubernetes has a real one)."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import threading
+from typing import Any
+
+from deadline import DEADLINE_S
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.errors import ClusterUnreachableError
+from flowyarn.kubernetes.api import KubernetesError
+from flowyarn_engine.entrypoint.kubernetes.lease import LeaseLeadership, standing_for_lease
+
+QUICK = {
+    f"high-availability.kubernetes.leader-election.{key}": value
+    for key, value in {
+        "lease-duration": "1 s",
+        "renew-deadline": "200 ms",
+        "retry-period": "10 ms",
+    }.items()
+}
+NO_EXPIRY = QUICK | {
+    "high-availability.kubernetes.leader-election.lease-duration": "2 h",
+    "high-availability.kubernetes.leader-election.renew-deadline": "1 h",
+}
+
+
+class Leases:
+    """One Lease, replaced only by who has seen its last version."""
+
+    def __init__(self) -> None:
+        self.lease: dict[str, Any] | None = None
+        self.is_away = False
+        self._lock = threading.Lock()
+
+    def get(self, kind: str, name: str) -> dict[str, Any] | None:
+        if self.is_away:
+            raise ClusterUnreachableError("away")
+        return copy.deepcopy(self.lease)
+
+    def create(self, kind: str, body: dict[str, Any]) -> None:
+        self.replace(kind, {**body, "metadata": {**body["metadata"], "resourceVersion": 0}})
+
+    def replace(self, kind: str, body: dict[str, Any]) -> None:
+        with self._lock:
+            version = self.lease["metadata"]["resourceVersion"] if self.lease else 0
+            if body["metadata"]["resourceVersion"] != version:
+                error = KubernetesError("changed")
+                error.status = 409
+                raise error
+            self.lease = copy.deepcopy(body)
+            self.lease["metadata"]["resourceVersion"] = version + 1
+
+
+def candidate(leases: Leases, identity: str, options: dict[str, str] = QUICK) -> LeaseLeadership:
+    return LeaseLeadership(leases, {"name": "mine"}, identity, Configuration(options))  # type: ignore[arg-type]
+
+
+def test_one_of_many_leads_and_who_lets_go_is_followed_at_once() -> None:
+    async def run() -> None:
+        leases = Leases()
+        several = {name: candidate(leases, name, NO_EXPIRY) for name in "abc"}
+        waiting = {asyncio.ensure_future(one.win()): name for name, one in several.items()}
+        done, _ = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+        assert len(done) == 1 and leases.lease
+        [first] = done
+        assert leases.lease["spec"]["holderIdentity"] == waiting[first]
+        assert await several[waiting[first]].lasts()
+        await several[waiting[first]].let_go()
+        del waiting[first]
+        done, _ = await asyncio.wait(
+            waiting, return_when=asyncio.FIRST_COMPLETED, timeout=DEADLINE_S
+        )
+        assert [one.result() for one in done] == [True]  # it has waited
+        assert leases.lease["spec"]["leaseTransitions"] >= 1
+        for one in waiting:
+            one.cancel()
+
+    asyncio.run(run())
+
+
+def test_who_cannot_renew_leads_no_more_and_is_followed_when_the_lease_has_ended() -> None:
+    async def run() -> None:
+        leases = Leases()
+        first, second = candidate(leases, "a"), candidate(leases, "b")
+        assert not await first.win()
+        leases.is_away = True
+        await asyncio.wait_for(first.lost.wait(), DEADLINE_S)
+        leases.is_away = False
+        assert await asyncio.wait_for(second.win(), DEADLINE_S)
+        assert not await first.lasts()
+        await first.let_go()  # it must not take the other's
+        assert await second.lasts()
+
+    asyncio.run(run())
+
+
+def test_the_end_of_a_session_lets_go() -> None:
+    async def run() -> None:
+        leases = Leases()
+        async with standing_for_lease(
+            leases, {"name": "mine"}, "a", Configuration(NO_EXPIRY)
+        ) as leadership:  # type: ignore[arg-type]
+            await leadership.win()
+        assert leases.lease and leases.lease["spec"]["holderIdentity"] == ""
+
+    asyncio.run(run())

@@ -1,0 +1,165 @@
+"""Applications that outlive their tokens: where new ones come from, and whom they reach."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flowyarn.errors import ClusterError
+from flowyarn.hadoop.security.tokens import (
+    FILE_VARIABLE,
+    HDFS_KIND,
+    RESOURCE_MANAGER_KIND,
+    Credentials,
+    Token,
+    container_credentials,
+)
+from flowyarn.system.clock import ManualClock
+from flowyarn_engine.entrypoint.yarn.tokens import (
+    FileSystem,
+    TokenKeeper,
+    TokenSource,
+    file_systems,
+    shipped_keytab,
+)
+from flowyarn_engine.rpc import control_pb2 as pb
+
+
+def token(service: str, kind: str = HDFS_KIND, identifier: bytes = b"old") -> Token:
+    return Token(service.encode(), identifier, b"secret", kind, service)
+
+
+class Link:
+    """A TaskManager's, which ends at once."""
+
+    def __init__(self) -> None:
+        self.sent: list[pb.ToTaskManager] = []
+
+    def send(self, message: pb.ToTaskManager) -> None:
+        self.sent.append(message)
+
+
+@pytest.fixture(autouse=True)
+def container(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """A container with tokens of YARN's."""
+    given = Credentials((token("127.0.0.1:9000"), token("rm", RESOURCE_MANAGER_KIND)))
+    (tmp_path / "tokens").write_bytes(given.to_bytes())
+    monkeypatch.setenv(FILE_VARIABLE, str(tmp_path / "tokens"))
+    yield tmp_path
+
+
+def test_task_managers_get_new_tokens_at_once_and_whenever_there_are_newer_ones() -> None:
+    numbers = iter(range(10))
+
+    def fetch() -> tuple[list[Token], int]:
+        return [token("localhost:9000", identifier=b"%d" % next(numbers))], 90_000
+
+    async def run() -> Link:
+        keeper, link, there = TokenKeeper(fetch, ManualClock(60_000)), Link(), asyncio.Event()
+
+        async def accept(_: Any) -> None:
+            assert len(link.sent) == 1  # first of all
+            there.set()
+            await asyncio.Event().wait()
+
+        assert await keeper.renew() == 30
+        accepted = asyncio.ensure_future(keeper.passing_on(accept)(link))  # type: ignore[arg-type]
+        await there.wait()
+        await keeper.renew()
+        accepted.cancel()
+        await asyncio.wait([accepted])
+        await keeper.renew()
+        return link
+
+    sent = asyncio.run(run()).sent
+    found = [Credentials.from_bytes(one.hadoop_tokens.credentials) for one in sent]
+    assert [one.tokens[0].identifier for one in found] == [b"0", b"1"]
+    # What is for the ResourceManager stays with the JobManager.
+    assert {token.kind for one in found for token in one.tokens} == {HDFS_KIND}
+    own = container_credentials()
+    assert [(one.service, one.identifier) for one in own.tokens] == [
+        ("rm", b"old"),
+        ("127.0.0.1:9000", b"2"),
+        ("localhost:9000", b"2"),
+    ]
+
+
+def test_a_name_node_that_is_away_is_asked_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    answers: list[Any] = [ClusterError("away"), ClusterError("away"), ([token("a:1")], 100_000)]
+    pauses: list[float] = []
+
+    def fetch() -> tuple[list[Token], int]:
+        answer = answers.pop(0)
+        if isinstance(answer, ClusterError):
+            raise answer
+        return answer  # type: ignore[no-any-return]
+
+    async def sleep(seconds: float) -> None:
+        pauses.append(seconds)
+        if not answers:
+            raise asyncio.CancelledError
+
+    monkeypatch.setattr(asyncio, "sleep", sleep)
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(TokenKeeper(fetch, ManualClock(0)).run(400))
+    assert pauses == [300, 30, 3, 75]
+    answers += [ClusterError("away"), ClusterError("away"), ([token("a:1")], 100_000)]
+    assert asyncio.run(TokenKeeper(fetch, ManualClock(0)).begin(60)) == 100
+    answers += [ClusterError("away")] * 9
+    with pytest.raises(ClusterError, match="away"):
+        asyncio.run(TokenKeeper(fetch, ManualClock(0)).begin(10))
+    assert len(answers) == 3
+
+
+SITE = {
+    "fs.defaultFS": "hdfs://nn:8020",
+    "dfs.ha.namenodes.ns": "a, b",
+    "dfs.namenode.rpc-address.ns.a": "one:8020",
+    "dfs.namenode.rpc-address.ns.b": "two:8020",
+}
+
+
+def test_where_tokens_come_from() -> None:
+    urls = ["hdfs://nn:8020", "hdfs://ns", "hdfs://other:9000/", "hdfs://ns"]
+    assert list(file_systems(SITE, urls)) == [
+        FileSystem("nn:8020", ("nn:8020",)),
+        FileSystem("ha-hdfs:ns", ("one:8020", "two:8020")),
+        FileSystem("other:9000", ("other:9000",)),
+    ]
+
+
+def test_each_name_node_is_asked_and_says_why_it_gives_no_token() -> None:
+    """(Real ones give tokens in tests/e2e/test_company_*.py and test_expired_tokens.py.)"""
+    refusal = b"\x0f\x10\x01\x22\x07Standby\x2a\x02no"
+    answers = [len(refusal).to_bytes(4) + refusal, b"HTTP/1.1 400 Bad Request", b""]
+
+    def answer() -> None:
+        for said in answers:
+            with server.accept()[0] as connection:
+                connection.sendall(said)
+                connection.shutdown(socket.SHUT_WR)
+                while connection.recv(1024):
+                    continue
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        thread = threading.Thread(target=answer)
+        thread.start()
+        three = FileSystem("ha-hdfs:ns", (f"127.0.0.1:{server.getsockname()[1]}",) * 3)
+        with pytest.raises(ClusterError, match="ha-hdfs:ns gives no token") as caught:
+            TokenSource(None, "alice", [three], {}).fetch()
+        thread.join()
+    reasons = [one.partition(": ")[2] for one in str(caught.value.detail).split("; ")]
+    assert reasons == ["Standby: no", "it is no NameNode", "it has closed the connection"]
+
+
+def test_only_an_application_with_a_keytab_logs_in(container: Path) -> None:
+    assert shipped_keytab(container, "alice@X") is None
+    (container / "krb5.keytab").touch()
+    found = shipped_keytab(container, "alice@X")
+    assert found is not None and found.principal == "alice@X"

@@ -1,0 +1,274 @@
+"""Which functions are known to change and keep nothing: a table of such, and one of others."""
+
+from __future__ import annotations
+
+import gc
+import json
+import math
+import operator
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from flowyarn.common import Row
+from flowyarn.datastream import KeyedProcessFunction, MapFunction, OutputTag, ProcessFunction
+from flowyarn_engine.functions.mutation_analysis import fields_read, only_reads
+
+HOT, LIMIT = OutputTag("hot"), 80
+KEPT: list[Any] = []
+title = KEPT  # also the name of a method that only reads
+
+
+def parsed(line: str) -> dict[str, Any]:
+    name, value = line.split(",")
+    return {"id": name, "value": float(value)}
+
+
+def parsed_twice(line: str) -> list[dict[str, Any]]:
+    try:
+        return [parsed(line) for _ in range(2)]
+    except ValueError as error:
+        raise KeyError(line) from error
+
+
+def countdown(number: int) -> int:
+    return countdown(number - 1) if number else 0
+
+
+class Sorting(ProcessFunction):
+    limit = 80
+
+    def open(self, runtime_context: Any) -> None:
+        self.opened = True
+
+    def process_element(self, value: Any, ctx: Any) -> Iterator[Any]:
+        if value["temp"] > self.limit and ctx.timestamp() is not None:
+            yield HOT, value
+        elif self.is_warm(value):
+            yield value
+
+    def is_warm(self, value: Any) -> bool:
+        return bool(value["temp"] > LIMIT / 2)
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        lambda reading: (reading[0], reading[2] * 1.8 + 32.0),
+        lambda line: [(word, 1) for word in line.split()],
+        lambda fields: (fields[0], int(fields[1]), float(fields[2].strip())),
+        lambda event: event.get("user"),
+        lambda row: Row(row.id, math.sqrt(row.temp)),
+        lambda line: json.loads(line),
+        lambda row: row.temp > LIMIT,
+        lambda row: row.title(),
+        lambda row: max(one.temp for one in row if one.temp is not None),
+        operator.itemgetter(1),
+        str,
+        parsed,
+        parsed_twice,
+        countdown,
+        Sorting(),
+    ],
+)
+def test_functions_that_only_read(function: Any) -> None:
+    assert only_reads(function)
+
+
+def test_a_function_that_was_looked_at_is_as_quick_as_before() -> None:
+    function = Sorting()
+    function.limit = 90
+    assert only_reads(function)
+    # With a dict of its own, which `__dict__` makes, Python before 3.13 finds attributes slowly.
+    assert not any(type(one) is dict for one in gc.get_referents(function))
+
+
+class Keeping(MapFunction):
+    def __init__(self) -> None:
+        self.last: Any = None
+        self.kept: list[Any] = []
+
+    def map(self, value: Any) -> Any:
+        self.last = value
+        return value
+
+
+class Giving(Keeping):
+    def map(self, value: Any) -> Any:
+        return self.kept
+
+
+class Helped(Keeping):
+    def map(self, value: Any) -> Any:
+        return self.keep(value)
+
+    def keep(self, value: Any) -> Any:
+        self.kept.append(value)
+        return value
+
+
+class Lazy(MapFunction):
+    @property
+    def connection(self) -> Any:
+        raise RuntimeError("not opened yet")
+
+    def map(self, value: Any) -> Any:
+        return self.connection.get(value)
+
+
+class WithState(KeyedProcessFunction):
+    def open(self, runtime_context: Any) -> None:
+        self.state = runtime_context
+
+    def process_element(self, value: Any, ctx: Any) -> Iterator[Any]:
+        self.state.update(value)
+        yield value
+
+
+class Telling(ProcessFunction):
+    def process_element(self, value: Any, ctx: Any) -> Iterator[Any]:
+        WithState.process_element(self, value, ctx)  # type: ignore[arg-type]
+        yield value
+
+
+def sets_field(row: Any) -> Any:
+    row["x"] = 1
+    return row
+
+
+def drops_field(row: Any) -> Any:
+    del row["x"]
+    return row
+
+
+def sets_attribute(row: Any) -> Any:
+    row.x = 1
+    return row
+
+
+def sets_part(row: Any) -> Any:
+    row[1:] = []
+    return row
+
+
+def adds_in_place(row: Any) -> Any:
+    tags = row["tags"]
+    tags += ["new"]
+    return row
+
+
+def sets_global(row: Any) -> Any:
+    global LAST
+    LAST = row
+    return row
+
+
+def calls_what_it_is_given(row: Any) -> Any:
+    row["call"](row)
+    return row
+
+
+def calls_what_it_took(row: Any) -> Any:
+    add = row.append
+    add(1)
+    return row
+
+
+def calls_another(row: Any) -> Any:
+    return [sets_field(one) for one in row]
+
+
+def hands_on_another(row: Any) -> Any:
+    return [*map(sets_field, row)]
+
+
+def imports(row: Any) -> Any:
+    from heapq import heapify
+
+    heapify(row)
+    return row
+
+
+def goes_on_elsewhere(row: Any) -> Iterator[Any]:
+    yield from row
+
+
+def closure(kept: list[Any]) -> Any:
+    return lambda row: kept
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        lambda row: KEPT,
+        lambda row: KEPT.append(row),
+        lambda row: [title for _ in row],
+        lambda row: row.append(1),
+        lambda row, kept=KEPT: kept,
+        lambda row: (lambda: row.pop())(),
+        lambda row: dict.update(row, x=1),
+        lambda row: unknown(row),  # type: ignore[name-defined]  # noqa: F821
+        lambda row: json.unknown(row),  # type: ignore[attr-defined]
+        lambda row: json.load(row),
+        closure([]),
+        KEPT.append,
+        Keeping(),
+        Giving(),
+        Helped(),
+        Lazy(),
+        WithState(),
+        Telling(),
+        sets_field,
+        drops_field,
+        sets_attribute,
+        sets_part,
+        adds_in_place,
+        sets_global,
+        calls_what_it_is_given,
+        calls_what_it_took,
+        calls_another,
+        hands_on_another,
+        imports,
+        goes_on_elsewhere,
+        print,
+        None,
+    ],
+)
+def test_functions_that_may_do_more(function: Any) -> None:
+    assert not only_reads(function)
+
+
+def takes_fields(row: Any) -> Any:
+    if row.temp > 50:
+        return row["id"], row[2]
+    return None
+
+
+class Taking(MapFunction):
+    def map(self, value: Any) -> Any:
+        KEPT.append(value.id)
+        return value.id
+
+
+@pytest.mark.parametrize(
+    ("function", "fields"),
+    [
+        (lambda row: (row.id, row["temp"] * 1.8, row[5]), {"id", "temp", 5}),
+        (takes_fields, {"temp", "id", 2}),
+        (lambda row: 1, set()),
+        (operator.itemgetter(3), None),
+        (Taking().map, {"id"}),
+        (lambda row: row, None),
+        (lambda row: (row.id, len(row)), None),
+        (lambda row: row[row.id], None),
+        (lambda row: row.as_dict(), None),
+        (lambda row: row.as_dict, None),
+        (lambda row: (row.id, locals()), None),
+        (lambda row: breakpoint() or row.id, None),
+        (lambda: 1, None),
+        (str, None),
+    ],
+)
+def test_fields_that_a_function_reads(function: Any, fields: set[Any] | None) -> None:
+    assert fields_read(function) == fields

@@ -1,0 +1,110 @@
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+
+import pytest
+
+from flowyarn_engine.graph import job_graph_pb2 as graph_pb
+from flowyarn_engine.graph.job_file import APPLIED
+from flowyarn_engine.jobmanager.control.dispatcher import (
+    Accept,
+    Dispatcher,
+    Ended,
+    Expire,
+    Forget,
+    Refuse,
+    Submit,
+)
+from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
+from flowyarn_engine.jobmanager.jobmaster.job_messages import Cancel
+from flowyarn_engine.jobmanager.jobmaster.restart_strategy import NoRestart
+from tests.unit.engine.jobmanager.graphs import graph
+
+
+def ended(dispatcher: Dispatcher, job_id: str, at_ms: int) -> list[object]:
+    master = JobMaster(graph("source", job_id), "e1", NoRestart(), 0)
+    dispatcher.add(master)
+    master.handle(Cancel(at_ms))
+    return list(dispatcher.handle(Ended(job_id, at_ms)))
+
+
+def test_a_job_is_accepted_once() -> None:
+    dispatcher = Dispatcher(10, 1_000)
+    job = graph("source")
+    assert dispatcher.handle(Submit(job)) == [Accept(job)]
+    dispatcher.add(JobMaster(job, "e1", NoRestart(), 0))
+    [refusal] = dispatcher.handle(Submit(job))
+    assert isinstance(refusal, Refuse)
+    assert "submitted before" in refusal.reason.message
+
+
+def spoil(change: Callable[[graph_pb.JobGraph], None]) -> graph_pb.JobGraph:
+    job = graph("source*2 -HASH-> sink*2")
+    change(job)
+    return job
+
+
+@pytest.mark.parametrize(
+    ("job", "why"),
+    [
+        (spoil(lambda job: setattr(job, "format_version", 9)), "format 9"),
+        (spoil(lambda job: setattr(job, "job_id", "../etc")), "32 hex digits"),
+        (spoil(lambda job: setattr(job, "name", "x" * 1001)), "1,001 characters"),
+        (spoil(lambda job: job.ClearField("vertices")), "no operators"),
+        (spoil(lambda job: setattr(job.vertices[1], "id", job.vertices[0].id)), "same id"),
+        (spoil(lambda job: setattr(job.vertices[0], "parallelism", 0)), "parallelism 0"),
+        (spoil(lambda job: setattr(job.vertices[0], "parallelism", 999)), "parallelism 999"),
+        (spoil(lambda job: setattr(job.edges[0], "target", "nowhere")), "edge 0"),
+    ],
+    ids=["format", "id", "name", "empty", "twice", "zero", "wide", "edge"],
+)
+def test_a_damaged_graph_is_refused(job: graph_pb.JobGraph, why: str) -> None:
+    [refusal] = Dispatcher(10, 1_000).handle(Submit(job))
+    assert isinstance(refusal, Refuse)
+    assert why in refusal.reason.message
+
+
+def test_ended_jobs_are_remembered_up_to_a_number() -> None:
+    dispatcher = Dispatcher(2, 1_000)
+    assert ended(dispatcher, "1" * 32, 1) == []
+    assert ended(dispatcher, "2" * 32, 2) == []
+    assert ended(dispatcher, "3" * 32, 3) == [Forget("1" * 32)]
+    assert dispatcher.job("1" * 32) is None
+    assert [master.job_id[0] for master in dispatcher.jobs()] == ["2", "3"]
+
+
+def test_ended_jobs_are_remembered_for_a_time() -> None:
+    dispatcher = Dispatcher(10, 1_000)
+    ended(dispatcher, "1" * 32, 5)
+    assert dispatcher.handle(Expire(1_004)) == []
+    assert dispatcher.handle(Expire(1_005)) == [Forget("1" * 32)]
+
+
+def applied(job_id: str, name: str) -> graph_pb.JobGraph:
+    job = graph("source", job_id)
+    job.configuration[APPLIED] = json.dumps({"folder": "shop", "name": name})
+    return job
+
+
+def test_the_last_job_of_an_entry_is_remembered() -> None:
+    """`flow apply` would start a finished one again, and a suspended one without its state."""
+    dispatcher = Dispatcher(2, 1_000)
+    for at_ms, name in enumerate("aba"):
+        master = JobMaster(applied(str(at_ms) * 32, name), "e1", NoRestart(), at_ms)
+        dispatcher.add(master)
+        master.handle(Cancel(at_ms))
+        forgotten = dispatcher.handle(Ended(master.job_id, at_ms))
+    assert forgotten == [Forget("0" * 32)]
+    assert dispatcher.handle(Expire(99_999)) == []
+    assert len(list(dispatcher.jobs())) == 2
+
+
+def test_one_job_runs_for_an_entry() -> None:
+    """Two `flow apply` at once, from CI and from a terminal, must not start it twice."""
+    dispatcher = Dispatcher(2, 1_000)
+    dispatcher.add(JobMaster(applied("1" * 32, "a"), "e1", NoRestart(), 0))
+    [refusal] = dispatcher.handle(Submit(applied("2" * 32, "a")))
+    assert isinstance(refusal, Refuse)
+    assert f"job {'1' * 32} runs for it" in refusal.reason.message
+    assert isinstance(dispatcher.handle(Submit(applied("3" * 32, "b")))[0], Accept)

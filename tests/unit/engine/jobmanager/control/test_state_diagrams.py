@@ -1,0 +1,31 @@
+"""The page of state diagrams is what the tables say."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from flowyarn_engine.jobmanager.control import state_diagrams
+from flowyarn_engine.jobmanager.jobmaster.slot_pool import SLOT_MOVES
+
+ROOT = Path(__file__).parents[5]
+
+
+def test_the_page_is_current() -> None:
+    assert (ROOT / state_diagrams.PAGE).read_text() == state_diagrams.page(), "run scripts/generate"
+
+
+def test_a_table_is_drawn_move_by_move() -> None:
+    assert state_diagrams.diagram(SLOT_MOVES).splitlines() == [
+        "stateDiagram-v2",
+        "    [*] --> REQUESTED",
+        "    REQUESTED --> ACTIVE",
+        "    REQUESTED --> GONE",
+        "    ACTIVE --> REQUESTED",
+        "    ACTIVE --> GONE",
+        "    GONE --> [*]",
+    ]
+
+
+def test_the_page_is_written_into_a_checkout(tmp_path: Path) -> None:
+    state_diagrams.write_page(tmp_path)
+    assert (tmp_path / "docs" / "internals" / "states.md").read_text().startswith("# States")

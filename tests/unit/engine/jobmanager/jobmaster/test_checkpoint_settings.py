@@ -1,0 +1,101 @@
+"""How a job takes checkpoints, by its options and the cluster's."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.datastream.checkpoint_config import CheckpointConfig
+from flowyarn.datastream.checkpoint_storage import JobManagerCheckpointStorage
+from flowyarn.datastream.checkpointing_mode import CheckpointingMode
+from flowyarn.datastream.externalized_checkpoint_retention import ExternalizedCheckpointRetention
+from flowyarn_engine.checkpoint.coordinator import CheckpointSettings
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
+    JOBMANAGER_BYTES_MAX,
+    DefaultStorage,
+    JobCheckpointSettings,
+    checkpoint_settings,
+)
+from tests.unit.engine.jobmanager.graphs import graph
+
+TEMPORARY = DefaultStorage("/tmp/checkpoints", shared=False, among_others=True)
+
+
+def settings(job: Configuration, **cluster: str) -> JobCheckpointSettings | None:
+    job_graph = graph("source*1")
+    job_graph.configuration.update(job.to_dict())
+    options = Configuration({key.replace("_", "."): value for key, value in cluster.items()})
+    return checkpoint_settings(options, job_graph, TEMPORARY)
+
+
+def test_without_an_interval_there_are_those_that_somebody_asks_for() -> None:
+    made = settings(Configuration(), execution_checkpointing_interval="1 s")
+    assert made is not None and made.enabled and made.on_demand
+    assert not made.schedule.interval_ms
+
+
+def test_what_a_program_sets() -> None:
+    job = Configuration()
+    config = CheckpointConfig(job)
+    config.set_checkpoint_interval(3000).set_checkpoint_timeout(2000)
+    config.set_min_pause_between_checkpoints(50).set_tolerable_checkpoint_failure_number(4)
+    config.set_checkpointing_mode(CheckpointingMode.AT_LEAST_ONCE)
+    config.set_externalized_checkpoint_retention(
+        ExternalizedCheckpointRetention.RETAIN_ON_CANCELLATION
+    )
+    config.set_checkpoint_storage_dir("file:///data")
+    made = settings(job)
+    assert made is not None
+    assert made.schedule == CheckpointSettings(3000, 2000, 50, 4)
+    assert not made.exactly_once and made.shared
+    assert made.retention is ExternalizedCheckpointRetention.RETAIN_ON_CANCELLATION
+    assert made.folder == f"/data/{'1' * 32}" and made.parent == ""
+
+
+def test_the_cluster_says_where_unless_the_job_does() -> None:
+    job = Configuration({"execution.checkpointing.interval": "1 s"})
+    made = settings(job, execution_checkpointing_dir="hdfs://nn/checkpoints")
+    assert made is not None and made.folder == f"hdfs://nn/checkpoints/{'1' * 32}" and made.shared
+    made = settings(job, execution_checkpointing_dir="here")
+    assert made is not None and made.folder == f"{Path.cwd()}/here/{'1' * 32}"
+
+
+def test_without_a_shared_folder_state_travels() -> None:
+    made = settings(Configuration({"execution.checkpointing.interval": "1 s"}))
+    assert made is not None and not made.shared
+    assert made.inline_bytes_max == 5 << 20
+    assert (made.folder, made.parent) == (f"/tmp/checkpoints/{'1' * 32}", "/tmp/checkpoints")
+
+
+def test_a_program_says_how_much_state_travels() -> None:
+    for size, expected in ((100, 100), (1 << 30, JOBMANAGER_BYTES_MAX)):
+        job = Configuration()
+        storage = JobManagerCheckpointStorage(max_state_size=size)
+        CheckpointConfig(job).set_checkpoint_interval(1000).set_checkpoint_storage(storage)
+        made = settings(job, execution_checkpointing_dir="/shared")
+        assert made is not None and not made.shared
+        assert made.inline_bytes_max == expected
+
+
+def test_in_batch_mode_a_job_begins_anew() -> None:
+    job = graph("source*1")
+    job.configuration["execution.checkpointing.interval"] = "1 s"
+    job.batch = True
+    assert checkpoint_settings(Configuration(), job, TEMPORARY) is None
+
+
+def test_in_batch_mode_results_are_safe_before_they_are_shown() -> None:
+    fixed = Configuration({"restart-strategy.type": "fixed-delay"})
+
+    def of(text: str, cluster: Configuration = fixed, kept: bool = False) -> bool:
+        job = graph(text)
+        job.batch = True
+        made = checkpoint_settings(cluster, job, TEMPORARY, kept)
+        assert made is None or (made.enabled and not made.schedule.interval_ms)
+        return made is not None
+
+    assert of("source -HASH-> commit!")
+    assert of("source -HASH-> commit!", Configuration(), kept=True)
+    assert not of("source -HASH-> commit!", Configuration()), "it never begins again"
+    assert not of("source -HASH-> sink"), "it shows its results at once"
+    assert not of("source -HASH-> collect"), "its client has some already"

@@ -1,0 +1,297 @@
+"""What is said of a job, by tables of figures: ill ones, and healthy ones that look like them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from flowyarn.records.batch import MAX_WATERMARK
+from flowyarn_engine.jobmanager.jobmaster.diagnosis import (
+    CheckpointFigures,
+    ErrorFigures,
+    Finding,
+    Input,
+    JobFigures,
+    SubtaskFigures,
+    VertexFigures,
+    diagnose,
+)
+
+MINUTE = 60_000
+NOW = 100 * MINUTE
+
+
+def ago(minutes: float) -> int:
+    return int(NOW - minutes * MINUTE)
+
+
+def vertex(name: str, *subtasks: SubtaskFigures, reads: tuple[Input, ...] = ()) -> VertexFigures:
+    return VertexFigures(name, name, reads, subtasks)
+
+
+def findings(job: JobFigures) -> list[Finding]:
+    return list(diagnose(job))
+
+
+def rules(job: JobFigures) -> list[str]:
+    return [one.rule for one in findings(job)]
+
+
+# --------------------------------------------------------------------------------- event time
+
+
+def source(watermark: int | None, moved: float, **more: Any) -> SubtaskFigures:
+    """A source whose watermark moved so many minutes ago."""
+    return SubtaskFigures(watermark=watermark, watermark_since_ms=ago(moved), **more)
+
+
+#: What keeps an open window; its own event time is of no interest.
+WINDOW = SubtaskFigures(awaits_event_time=True)
+
+
+def joined(
+    north: SubtaskFigures, south: SubtaskFigures, last: SubtaskFigures = WINDOW
+) -> JobFigures:
+    """A union of two sources, with a vertex between one of them and the window."""
+    window = vertex("window", last, reads=(Input("north", True), Input("map", True)))
+    between = vertex("map", replace(south, records_since_ms=0), reads=(Input("south"),))
+    vertices = (vertex("north", north), vertex("south", south), between, window)
+    return JobFigures(NOW, ago(60), vertices=vertices)
+
+
+def test_event_time_that_waits_for_a_silent_source_names_it() -> None:
+    [found] = findings(joined(source(900, 0), source(500, 6, records_since_ms=ago(6))))
+    assert found.rule == "event-time"
+    assert found.sentence == (
+        "Event time stands still for 6 min: it waits for south, which gives no records"
+    )
+    assert "with_idleness" in found.advice
+    assert found.since_ms == ago(6)
+
+
+def test_a_source_without_any_watermark_is_named() -> None:
+    [found] = findings(joined(source(900, 0), source(None, 6, records_since_ms=ago(6))))
+    assert found.sentence.endswith("for 6 min: it waits for south, which gives no records")
+    [found] = findings(joined(source(900, 0), source(None, 6, records_since_ms=ago(0))))
+    assert found.sentence.endswith("south, which gives records and no watermarks")
+    assert "give it a WatermarkStrategy" in found.advice
+
+
+def test_what_has_a_watermark_strategy_behind_a_source_is_named_itself() -> None:
+    job = joined(source(900, 0), source(None, 60))
+    north, south, between, window = job.vertices
+    stamped = replace(between, subtasks=(source(500, 6),))
+    [found] = findings(replace(job, vertices=(north, south, stamped, window)))
+    assert "it waits for map, " in found.sentence
+
+
+def counted(*subtasks: SubtaskFigures) -> JobFigures:
+    """One source, and windows behind it."""
+    window = vertex("count", WINDOW, reads=(Input("events", keyed=True),))
+    return JobFigures(NOW, ago(60), vertices=(vertex("events", *subtasks), window))
+
+
+def test_event_time_may_wait_for_a_part_of_a_source() -> None:
+    still = source(500, 6, records_since_ms=ago(0))
+    [found] = findings(joined(source(900, 0), still))
+    assert "south, whose records bring no later time" in found.sentence
+    [found] = findings(counted(source(900, 0), still, source(950, 0)))
+    assert "it waits for events (2/3), whose records" in found.sentence
+    [found] = findings(counted(still))
+    assert "a part of it may give none" in found.sentence, "a partition of its topic"
+    assert not rules(counted(replace(still, watermark_since_ms=ago(4)))), "files are not in order"
+
+
+def test_subtasks_behind_a_direct_edge_do_not_wait_for_each_other() -> None:
+    events = vertex("events", source(900, 0), source(500, 6))
+    line = vertex("timers", WINDOW, reads=(Input("events", direct=True),))
+    assert not rules(JobFigures(NOW, ago(60), vertices=(events, line)))
+
+
+def test_without_windows_and_timers_nobody_waits_for_event_time() -> None:
+    assert not rules(joined(source(900, 0), source(500, 6), last=SubtaskFigures()))
+
+
+@pytest.mark.parametrize(
+    ("north", "south"),
+    [
+        pytest.param(source(900, 0), source(500, 0.9), id="not yet for a minute"),
+        pytest.param(source(900, 7), source(500, 8), id="at night all are silent"),
+        pytest.param(source(900, 0), source(500, 6, idle=True), id="it says that it is idle"),
+        pytest.param(source(900, 0), source(MAX_WATERMARK, 6), id="it has ended"),
+        pytest.param(source(900, 0), source(950, 6), id="it is ahead"),
+        pytest.param(source(900, 0), source(500, 6, pressed=0.9), id="it waits for room"),
+    ],
+)
+def test_event_time_waits_for_nobody(north: SubtaskFigures, south: SubtaskFigures) -> None:
+    assert not rules(joined(north, south))
+
+
+# ---------------------------------------------------------------------------------- bottleneck
+
+
+def line(pressed: SubtaskFigures, *slow: SubtaskFigures, **edge: Any) -> JobFigures:
+    """A source, what is slow behind it, and a sink that has nothing to do."""
+    vertices = (
+        vertex("clicks", pressed),
+        vertex("score", *slow, reads=(Input("clicks", **edge),)),
+        vertex("sink", SubtaskFigures(busy=0.01), reads=(Input("score"),)),
+    )
+    return JobFigures(NOW, ago(60), vertices=vertices)
+
+
+WAITS = SubtaskFigures(pressed=0.99, pressed_since_ms=ago(7))
+SLOW = SubtaskFigures(busy=0.98, records=50)
+
+
+def test_the_bottleneck_is_the_first_that_does_not_wait() -> None:
+    [found] = findings(line(WAITS, SLOW))
+    assert found.rule == "bottleneck"
+    assert found.sentence == "score holds up all before it for 7 min: subtask 1/1 is 98% busy"
+    assert "flow rescale" in found.advice
+    assert found.since_ms == ago(7)
+
+
+def test_skew_is_told_by_the_busiest_subtask_and_its_share() -> None:
+    rest = SubtaskFigures(busy=0.01, records=1)
+    [found] = findings(line(WAITS, rest, SLOW, rest, keyed=True))
+    assert found.sentence.endswith(
+        "subtask 2/3 is 98% busy and gets 96% of the records: most have one key, or few"
+    )
+    [found] = findings(line(WAITS, rest, SLOW, rest))
+    assert "rebalance" in found.advice
+    [found] = findings(line(WAITS, SLOW, SLOW, SLOW, keyed=True))
+    assert "of the records" not in found.sentence
+
+
+@pytest.mark.parametrize(
+    "job",
+    [
+        pytest.param(line(replace(WAITS, pressed_since_ms=ago(4)), SLOW), id="for 4 min only"),
+        pytest.param(line(replace(WAITS, catches_up=True), SLOW), id="a backlog gets less"),
+        pytest.param(line(SubtaskFigures(busy=0.9), SLOW), id="busy, and nobody waits"),
+        pytest.param(line(WAITS, SubtaskFigures(busy=0.4)), id="nobody is busy"),
+    ],
+)
+def test_a_busy_job_is_healthy(job: JobFigures) -> None:
+    assert not rules(job)
+
+
+# --------------------------------------------------------------------- errors and checkpoints
+
+
+def failed(*errors: tuple[str, str, float], restarts: int = 0) -> JobFigures:
+    """Restarts for (what, the record, how many minutes ago)."""
+    told = tuple(ErrorFigures(what, record, ago(minutes)) for what, record, minutes in errors)
+    return JobFigures(NOW, None, restarts or len(told), told)
+
+
+PRICE = "ValueError (order_import.py, line 15)"
+
+
+def test_the_same_error_is_told_with_its_record() -> None:
+    same = [(PRICE, "order=1000", minutes) for minutes in (3.0, 2.0, 1.0)]
+    [found] = findings(failed(*same))
+    assert found.sentence == (
+        f"Restarted 3 times for the same error: {PRICE}, with the same record each time"
+    )
+    assert "1000" not in found.sentence + found.advice, "records are their owner's"
+    [found] = findings(failed(("KeyError", "", 4), *same, restarts=20))
+    assert found.sentence.startswith("Restarted 20 times, 3 of the last 4 for the same error")
+    [found] = findings(failed(*same[:2], (PRICE, "order=7", 1)))
+    assert "same record" not in found.sentence
+
+
+def test_errors_that_differ_or_are_long_ago_are_no_pattern() -> None:
+    assert not rules(failed((PRICE, "", 2), (PRICE, "", 1)))
+    assert not rules(failed((PRICE, "", 3), ("KeyError", "", 2), (PRICE, "", 1)))
+    assert not rules(failed(*[(PRICE, "", minutes) for minutes in (13.0, 12.0, 11.0)]))
+
+
+@pytest.mark.parametrize(
+    ("runs", "figures", "end"),
+    [
+        (60, CheckpointFigures(5000, ago(2), "Sink (1/1)"), "2 min: the next waits for Sink (1/1)"),
+        (60, CheckpointFigures(5000, ago(2), failed=True), "2 min: the last one failed"),
+        (3, CheckpointFigures(5000), "3 min"),
+        (60, CheckpointFigures(5000, ago(1.2), "Sink (1/1)"), None),  # under load
+        (1.2, CheckpointFigures(5000, ago(9)), None),  # it has just been restarted
+        (60, CheckpointFigures(10 * MINUTE, ago(30), "Sink (1/1)"), None),  # a long interval
+        (60, None, None),
+    ],
+)
+def test_a_checkpoint_is_overdue(
+    runs: float, figures: CheckpointFigures | None, end: str | None
+) -> None:
+    found = findings(JobFigures(NOW, ago(runs), checkpoints=figures))
+    told = [f"No checkpoint was complete for {end}"] if end else []
+    assert [one.sentence for one in found] == told
+
+
+# ------------------------------------------------------------------------------ what gets more
+
+
+def reading(pending: float, least: float, since: float, records: float = 100) -> JobFigures:
+    """A source for which the fewest records waited so many minutes ago."""
+    one = SubtaskFigures(
+        records=records, pending=pending, least_pending=least, least_pending_ms=ago(since)
+    )
+    other = SubtaskFigures(records=records, pending=3, least_pending=3, least_pending_ms=NOW)
+    return JobFigures(NOW, ago(60), vertices=(vertex("orders", one, other),))
+
+
+def test_a_source_falls_behind() -> None:
+    [found] = findings(reading(90_000, 30_000, since=20))
+    assert found.rule == "falls-behind" and found.since_ms == ago(20)
+    told = "orders falls behind for 20 min: 90,000 records wait, 60,000 more than then"
+    assert found.sentence == told
+
+
+@pytest.mark.parametrize(
+    "job",
+    [
+        reading(90_000, 90_000, since=0),  # it works off a backlog
+        reading(90_000, 30_000, since=10),  # a peak
+        reading(900, 30, since=50),  # some seconds
+        reading(90_000, 85_000, since=50),  # as many as ever, about
+    ],
+)
+def test_a_source_that_keeps_up_is_healthy(job: JobFigures) -> None:
+    assert rules(job) == []
+
+
+def grown(*mebibytes: int) -> JobFigures:
+    return JobFigures(NOW, ago(60), state_bytes=tuple(one << 20 for one in mebibytes))
+
+
+def test_state_that_grows_all_day_is_told() -> None:
+    [found] = findings(grown(*range(1000, 2800, 200)))
+    assert found.rule == "state-grows"
+    assert found.sentence == ("State has grown for 1 d without a break, from 1,000 to 2,600 MiB")
+
+
+@pytest.mark.parametrize(
+    "job",
+    [
+        grown(*range(1000, 2600, 200)),  # not for a day yet
+        grown(1000, 1200, 1400, 1600, 1800, 2000, 2000, 2200, 2400),  # windows have ended
+        grown(*range(1000, 1090, 10)),  # hardly
+        grown(*range(1, 10)),  # next to nothing
+    ],
+)
+def test_state_of_healthy_jobs_may_grow(job: JobFigures) -> None:
+    assert rules(job) == []
+
+
+def test_a_job_that_does_not_run_yet_is_not_judged_by_its_figures() -> None:
+    ill = joined(source(900, 0), source(500, 6))
+    late = CheckpointFigures(5000, ago(50))
+    assert not rules(replace(ill, runs_since_ms=None, checkpoints=late))
+
+
+def test_records_that_are_put_aside_are_counted() -> None:
+    assert diagnose(JobFigures(NOW)) == ()
+    (finding,) = diagnose(JobFigures(NOW, put_aside=1204))
+    assert finding.sentence == "1,204 records are put aside: a function fails on them"

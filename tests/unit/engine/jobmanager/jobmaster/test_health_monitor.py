@@ -1,0 +1,243 @@
+"""What is found of a job whose tasks report as real ones do, looked at again and again."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import pytest
+
+from flowyarn_engine.jobmanager.jobmaster.health_monitor import Examiner
+from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
+from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
+from flowyarn_engine.jobmanager.jobmaster.metric_history import SPAN_MS, STEP_MS, Trend, VertexPoint
+from flowyarn_engine.jobmanager.jobmaster.rescaling import RESCALING
+from flowyarn_engine.rpc import control_pb2 as pb
+from tests.unit.engine.jobmanager.graphs import vertex_id
+from tests.unit.engine.jobmanager.jobmaster.test_job_master import JobDriver
+
+MINUTE = 60_000
+
+
+class Watched:
+    """A job whose tasks run, looked at once a minute of time that is not the job's own."""
+
+    def __init__(self, graph: str = "clicks*1 -HASH-> count*2") -> None:
+        self.driver, self.examiner = JobDriver(), Examiner()
+        self.now = 0
+        self.driver.run(f"job {graph}")
+        self.driver.run("start")
+        assert self.driver.master is not None
+        self.master: JobMaster = self.driver.master
+        self.begin()
+
+    def begin(self) -> None:
+        """Its slots come, and all tasks run."""
+        for number in range(1, len(self.driver.slots) + 1):
+            self.driver.run(f"slot {number} tm0")
+        if self.master.checkpoints is not None:
+            self.driver.run("storage opened")
+        self.tell("RUNNING", *self.tasks())
+
+    def tasks(self) -> list[str]:
+        """Their names: "count/1#0"."""
+        current = [one.current.attempt.id for one in self.master.executions.subtasks()]
+        return [self.driver.name(one) for one in current]
+
+    def tell(self, state: str, *tasks: str) -> None:
+        for task in tasks:
+            self.driver.run(f"{task} {state}")
+
+    def report(self, task: str, values: dict[str, float] | None = None, **io: Any) -> None:
+        """What a task says of itself from now on."""
+        name, _, index = task.partition("/")
+        current = self.master.executions.vertices[vertex_id(name)].subtasks[int(index)].current
+        current.metrics, current.values = pb.IoMetrics(**io), values or {}
+
+    def look(self) -> list[str]:
+        """What is found a minute later."""
+        self.now += MINUTE
+        self.examiner.examine([self.master], self.now)
+        return [one.sentence for one in self.master.findings]
+
+    def looks(self, minutes: int) -> list[list[str]]:
+        return [self.look() for _ in range(minutes)]
+
+
+WAITS = {"backPressuredTimeMsPerSecond": 990.0}
+WORKS = {"busyTimeMsPerSecond": 980.0, "numRecordsInPerSecond": 50.0}
+
+
+def test_how_long_a_vertex_waits_counts_from_when_it_began() -> None:
+    job = Watched()
+    job.report("count/1", WORKS)
+    assert job.looks(9) == [[]] * 9
+    job.report("clicks/0", WAITS)
+    assert job.looks(5) == [[]] * 5
+    assert job.look() == [
+        "count holds up all before it for 5 min: subtask 2/2 is 98% busy and gets 100% of the "
+        "records: most have one key, or few"
+    ]
+    job.report("clicks/0")
+    assert job.look() == []
+    job.report("clicks/0", WAITS)
+    assert job.looks(5) == [[]] * 5, "it begins anew"
+
+
+def test_the_last_hour_has_the_worst_subtask_of_each_vertex() -> None:
+    job = Watched()
+    job.report("count/0", {**WORKS, "busyTimeMsPerSecond": 20.0})
+    job.report("count/1", WORKS)
+    job.looks(200)
+    points = job.master.trend.points
+    assert len(points) == SPAN_MS // STEP_MS
+    assert points[-1].at_ms - points[0].at_ms == 179 * MINUTE
+    assert points[-1].vertices[vertex_id("count")] == VertexPoint(100.0, 0.98, 0.0)
+
+
+def test_a_source_that_has_less_before_it_catches_up() -> None:
+    job = Watched()
+    job.report("count/0", WORKS)
+    for pending in range(90, 80, -1):
+        job.report("clicks/0", {**WAITS, "Source__clicks.pendingRecords": pending})
+        assert job.look() == []
+    job.report("clicks/0", {**WAITS, "Source__clicks.pendingRecords": 91})
+    [found] = job.look()
+    assert found.startswith("count holds up all before it for 10 min")
+
+
+def test_a_source_is_behind_since_the_fewest_records_waited() -> None:
+    job = Watched()
+    for minute in range(40):
+        pending = 5000 - 500 * minute if minute < 10 else 500 * (minute - 9)
+        values = {"Source__clicks.pendingRecords": pending, "numRecordsInPerSecond": 50.0}
+        job.report("clicks/0", values)
+        [found] = job.look() or [""]
+        assert bool(found) is (minute >= 25), minute
+    assert found.startswith("clicks falls behind for 29 min: 15,000 records wait")
+
+
+def test_state_is_looked_at_some_times_a_day() -> None:
+    trend = Trend()
+    for hour in range(48):
+        trend.add_size(hour, hour * 60 * MINUTE)
+    assert list(trend.state_bytes) == list(range(21, 48, 3))
+
+
+@pytest.mark.parametrize(("speed", "catches_up"), [(3, True), (1, False)])
+def test_without_a_count_event_time_tells_who_catches_up(speed: int, catches_up: bool) -> None:
+    job = Watched()
+    job.report("count/0", WORKS)
+    for minute in range(8):
+        job.report("clicks/0", WAITS, output_watermark=minute * speed * MINUTE)
+        found = job.look()
+    assert (found == []) is catches_up
+
+
+def test_a_subtask_that_has_ended_is_neither_busy_nor_waited_for() -> None:
+    job = Watched("clicks*2 -HASH-> count*2")
+    job.report("clicks/0", output_watermark=5)
+    job.report("clicks/1", WAITS, output_watermark=7)
+    job.report("count/0", WORKS, awaits_event_time=True)
+    job.report("count/1", {"busyTimeMsPerSecond": 300.0}, awaits_event_time=True)
+    job.tell("FINISHED", "clicks/0", "count/0")
+    assert job.looks(9) == [[]] * 9
+
+
+def test_event_time_that_stands_still_while_others_go_on() -> None:
+    job = Watched("clicks*2 -HASH-> count*1")
+    job.report("count/0", awaits_event_time=True)
+    found = []
+    for minute in range(1, 4):
+        job.report("clicks/0", output_watermark=minute, records_out=minute)
+        found.append(job.look())
+    told = "Event time stands still for {} min: it waits for clicks (2/2), which gives no records"
+    assert found == [[], [told.format(1)], [told.format(2)]]
+    job.report("clicks/1", output_idle=True)
+    job.report("clicks/0", output_watermark=9, records_out=9)
+    assert job.look() == []
+
+
+def test_a_job_that_is_restarted_begins_anew() -> None:
+    job = Watched("clicks*1 -HASH-> count*2 restarts 1")
+    job.report("count/0", WORKS)
+    job.report("clicks/0", WAITS)
+    assert job.looks(6)[-1]
+    job.tell("FAILED ValueError: bad", "count/1")
+    assert job.look() == [], "not all run"
+    job.tell("CANCELED", "clicks/0", "count/0")
+    job.driver.run("due")
+    job.begin()
+    job.report("count/0", WORKS)
+    job.report("clicks/0", WAITS)
+    assert job.looks(5) == [[]] * 5
+    assert job.look()
+
+
+def restarted(job: Watched, causes: Iterable[pb.Failure]) -> list[str]:
+    """What is found after restarts for these causes."""
+    job.master.failures.restart_causes = [FailureRecord(one, MINUTE, "") for one in causes]
+    job.master.restarts = len(job.master.failures.restart_causes)
+    return job.look()
+
+
+def test_restarts_for_one_error_are_told_without_its_record() -> None:
+    trace = 'Traceback:\n  File "/home/me/job.py", line 12, in price\nValueError: secret\n'
+    raised = pb.Failure(error_class="ValueError", message="secret", traceback=trace)
+    raised.detail = "in operator Map, called with ('secret',)"
+    [told] = restarted(Watched(), [raised] * 3)
+    assert told == (
+        "Restarted 3 times for the same error: ValueError (job.py, line 12), with the same record "
+        "each time"
+    )
+    assert restarted(Watched(), [pb.Failure(error_class=RESCALING)] * 3) == [], "as it was told to"
+
+
+def test_a_checkpoint_that_is_overdue_names_whom_it_waits_for() -> None:
+    job = Watched("clicks*1 -HASH-> count*1 with checkpoints")
+    for line in ("next", "storage made 1", "clicks/0 has 1"):
+        job.driver.run(line)
+    assert job.look() == []
+    [told] = job.look()
+    assert told == "No checkpoint was complete for 1 min: the next waits for count (1/1)"
+
+
+def test_a_job_that_has_ended_has_nothing_wrong() -> None:
+    job = Watched()
+    job.report("count/0", WORKS)
+    job.report("clicks/0", WAITS)
+    assert job.looks(6)[-1]
+    job.tell("FINISHED", *job.tasks())
+    assert job.look() == []
+
+
+def test_late_records_are_told_while_they_keep_coming() -> None:
+    job = Watched()
+
+    def report(late: int, taken: int) -> list[str]:
+        job.report("count/0", {"Window.numLateRecordsDropped": late}, records_in=taken)
+        return job.look()
+
+    assert report(0, 1_000_000) == []
+    assert report(50, 1_001_000) == [], "some at one moment are no reason"
+    assert report(100, 1_002_000) == [
+        "count drops records that come late: 100 in 1 min, 5.0% of its input"
+    ]
+    assert all(job.looks(10))
+    assert job.look() == [], "none came for ten minutes"
+    assert report(101, 1_100_000) == report(102, 1_200_000) == [], "they are very few"
+
+
+def test_memory_is_told_when_it_stays_near_its_limit() -> None:
+    job = Watched()
+
+    def report(used_mib: int) -> list[str]:
+        job.report("count/1", {"slotMemoryUsed": used_mib << 20, "slotMemoryMax": 500 << 20})
+        return job.look()
+
+    assert report(440) == report(440) == report(460) == report(440) == report(460) == []
+    assert report(470) == [
+        "Memory is near its limit: the slot of subtask 2 occupies 470 of 500 MiB, and is killed "
+        "above it"
+    ]
+    assert report(300) == []

@@ -1,0 +1,54 @@
+"""Which vertices take another parallelism."""
+
+from __future__ import annotations
+
+import pytest
+
+from flowyarn.errors import StateError
+from flowyarn_engine.jobmanager.jobmaster.rescaling import parallelism_for, parallelism_of, rescaled
+from tests.unit.engine.jobmanager.graphs import graph
+
+
+def parallelisms(text: str, *given: str, parallelism: int = 3) -> list[int]:
+    """What the vertices of a graph get, if the program has given some of them theirs."""
+    job = graph(text)
+    for vertex in job.vertices:
+        vertex.parallelism_set = vertex.name in given
+    return list(rescaled(job, parallelism).values())
+
+
+def test_what_the_program_has_said_stays() -> None:
+    assert parallelisms("source*1 -HASH-> sum*2 -HASH-> sink*2") == [3, 3, 3]
+    assert parallelisms("source*1 -HASH-> sum*2 -HASH-> sink*2", "sink") == [3, 3, 2]
+
+
+def test_so_does_what_is_joined_to_it_one_to_one() -> None:
+    line = "source*2 -FORWARD-> map*2 -FORWARD-> filter*2 -HASH-> sum*2"
+    assert parallelisms(line, "source") == [2, 2, 2, 3]
+    assert parallelisms(line, "filter") == [2, 2, 2, 3]
+    assert parallelisms(line, "sum") == [3, 3, 3, 2]
+
+
+@pytest.mark.parametrize(
+    ("given", "parallelism", "message"),
+    [
+        (("source", "sum"), 3, "the program sets the parallelism of all its operators"),
+        ((), 2, "the job has parallelism 2 already"),
+        ((), 129, "source has 128 key groups, and so 128 subtasks at most"),
+    ],
+)
+def test_what_cannot_be(given: tuple[str, ...], parallelism: int, message: str) -> None:
+    with pytest.raises(StateError, match=message):
+        parallelisms("source*2 -HASH-> sum*2", *given, parallelism=parallelism)
+
+
+def test_a_job_takes_as_much_as_there_are_slots_and_key_groups_for() -> None:
+    job = graph("source*2 -HASH-> sum*2")
+    assert parallelism_of(job) == 2
+    assert [parallelism_for(job, slots) for slots in (0, 1, 7, 1000, None)] == [0, 1, 7, 128, 128]
+    job.vertices[0].parallelism_set = True
+    assert [parallelism_for(job, slots) for slots in (1, 2, 7)] == [0, 2, 7]
+    job.vertices[1].slot_sharing_group = "other"
+    assert [parallelism_for(job, slots) for slots in (2, 3, 7)] == [0, 1, 5]
+    job.vertices[1].parallelism_set = True
+    assert parallelism_of(job) == parallelism_for(job, 9) == parallelism_for(job, None) == 0

@@ -1,0 +1,76 @@
+"""Transcripts of the slot pool; see conftest.py."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from flowyarn_engine.jobmanager.jobmaster.scheduler import SlotKey
+from flowyarn_engine.jobmanager.jobmaster.slot_pool import (
+    PoolEvent,
+    ReleaseSlots,
+    RenewSlots,
+    RequestSlots,
+    SlotGone,
+    SlotOffered,
+    SlotPool,
+    SlotsNotNeeded,
+    SlotsRequired,
+)
+from flowyarn_engine.rpc import control_pb2 as pb
+
+TRANSCRIPTS = sorted((Path(__file__).parent / "testdata" / "slot_pool").glob("*.txt"))
+
+
+@pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
+def test_transcript(path: Path, check_transcript: Callable[..., None]) -> None:
+    check_transcript(path, PoolDriver().run)
+
+
+def test_two_jobs_and_two_leaders_never_name_the_same_slot() -> None:
+    named = set()
+    for job_id, epoch in [("j1", "e1"), ("j1", "e2"), ("j2", "e1")]:
+        pool = SlotPool(job_id, epoch)
+        [request] = pool.handle(SlotsRequired((SlotKey("g", 0), SlotKey("g", 1))))
+        assert isinstance(request, RequestSlots)
+        named.update(request.allocation_ids)
+    assert len(named) == 6
+
+
+class PoolDriver:
+    """Reads `require N,M`, `offer S`, `gone S`, `done`: N are keys, S slots in order of asking."""
+
+    def __init__(self) -> None:
+        self.pool = SlotPool("job", "e1")
+        self.slots: list[str] = []
+
+    def run(self, line: str) -> str:
+        answers = []
+        for command in self.pool.handle(self.event(*line.split(" "))):
+            if isinstance(command, RequestSlots | RenewSlots | ReleaseSlots):
+                numbers = ",".join(map(self.number, command.allocation_ids))
+                answers.append(f"{type(command).__name__} {numbers}")
+            else:
+                answers.append(type(command).__name__)
+        return "\n".join(answers)
+
+    def event(self, word: str, rest: str = "") -> PoolEvent:
+        match word:
+            case "require":
+                return SlotsRequired(tuple(SlotKey("g", int(n)) for n in rest.split(",")))
+            case "offer":
+                address = pb.DataAddress(slot_id=rest)
+                return SlotOffered(self.slot(rest), "tm", "host", pb.SlotOffer(address=address))
+            case "gone":
+                return SlotGone(self.slot(rest))
+        return SlotsNotNeeded()
+
+    def slot(self, number: str) -> str:
+        return self.slots[int(number) - 1] if number.isdigit() else number
+
+    def number(self, allocation_id: str) -> str:
+        if allocation_id not in self.slots:
+            self.slots.append(allocation_id)
+        return str(self.slots.index(allocation_id) + 1)

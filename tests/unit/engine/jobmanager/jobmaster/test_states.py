@@ -1,0 +1,35 @@
+from __future__ import annotations
+
+import pytest
+
+from flowyarn.common.job_status import JobStatus
+from flowyarn_engine.jobmanager.jobmaster.states import (
+    EXECUTION_MOVES,
+    JOB_MOVES,
+    ExecutionState,
+    may_move,
+    move,
+)
+from flowyarn_engine.rpc import control_pb2 as pb
+
+
+def test_the_tables_speak_of_every_state() -> None:
+    assert set(JOB_MOVES) == set(JobStatus)
+    assert set(EXECUTION_MOVES) == set(ExecutionState)
+
+
+def test_terminal_states_lead_nowhere() -> None:
+    for status, after in JOB_MOVES.items():
+        assert status.is_globally_terminal_state() == (not after)
+    for state, following in EXECUTION_MOVES.items():
+        assert state.terminal == (not following)
+
+
+def test_execution_states_are_those_that_travel() -> None:
+    assert set(pb.ExecutionState.keys()) <= {state.name for state in ExecutionState}
+
+
+def test_an_illegal_move_is_refused() -> None:
+    assert not may_move(JobStatus.FAILED, JobStatus.RUNNING)
+    with pytest.raises(AssertionError, match="FINISHED does not become RUNNING"):
+        move(ExecutionState.FINISHED, ExecutionState.RUNNING)

@@ -1,0 +1,105 @@
+"""Archives of jobs, in a folder."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.errors import StateError
+from flowyarn_engine.jobmanager.monitoring import archive
+from flowyarn_engine.jobmanager.monitoring.archivist import (
+    Archivist,
+    archive_folders,
+    archived_jobs,
+)
+
+A, B = "a" * 32, "b" * 32
+
+
+def summary(job_id: str) -> dict[str, Any]:
+    times = {"start-time": 1, "end-time": 3, "duration": 2}
+    return {"jid": job_id, "name": "prices", "state": "FINISHED", "tasks": {"total": 1}, **times}
+
+
+def answers(job: Any) -> dict[str, Any]:
+    return {"/jobs/overview": {"jobs": [summary(job.id)]}, f"/jobs/{job.id}": {"name": "prices"}}
+
+
+def publish(folder: Path, *job_ids: str) -> None:
+    async def run() -> None:
+        archivist = Archivist(answers, str(folder))
+        for job_id in job_ids:
+            archivist.publish(SimpleNamespace(id=job_id))  # type: ignore[arg-type]
+        await archivist.close()
+
+    asyncio.run(run())
+
+
+def test_what_is_published_is_found_and_read_once(tmp_path: Path) -> None:
+    folder = tmp_path / "new" / "folder"
+    publish(folder, A, B, A)
+    assert sorted(one.name for one in folder.iterdir()) == [A, B]
+    (folder / ("c" * 32)).write_text("something else")
+    found = archived_jobs(str(folder), {})
+    assert sorted(found) == [A, B]
+    assert found[A].answer(f"/jobs/{A}") == {"name": "prices"}
+    assert found[A].answer("/jobs/another") is None
+    (folder / A).write_text("")
+    (folder / B).unlink()
+    assert archived_jobs(str(folder), found) == {A: found[A]}
+
+
+@pytest.mark.parametrize("text", ["", "[]", '{"archive": []}', '{"archive": [{"path": "/"}]}'])
+def test_what_is_no_archive_is_refused(text: str) -> None:
+    with pytest.raises(StateError, match="no archive"):
+        archive.read(text)
+
+
+def test_flinks_archives_have_the_same_form() -> None:
+    text = archive.written(answers(SimpleNamespace(id=A)))
+    [overview, _] = json.loads(text)["archive"]
+    assert overview == {"path": "/jobs/overview", "json": json.dumps({"jobs": [summary(A)]})}
+
+
+def test_the_history_server_looks_where_clusters_archive() -> None:
+    values = {"jobmanager.archive.fs.dir": "/ended"}
+    assert archive_folders(Configuration({})) == []
+    assert archive_folders(Configuration(values)) == ["/ended"]
+    values["historyserver.archive.fs.dir"] = "/a,/b"
+    assert archive_folders(Configuration(values)) == ["/a", "/b"]
+
+
+def with_overview(**changes: Any) -> str:
+    job = {key: value for key, value in (summary(B) | changes).items() if value is not None}
+    return archive.written({"/jobs/overview": {"jobs": [job]}})
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        with_overview(**{"end-time": None}),
+        with_overview(**{"start-time": "yesterday"}),
+        with_overview(name="\ud800"),
+        with_overview(jid=A, name="takes the place of another job"),
+        with_overview(extra=float("nan")),
+        with_overview(extra=json.loads("[" * 500 + "]" * 500)),
+        "[" * 100_000,
+        json.dumps({"archive": [{"path": "/jobs/overview", "json": "[" * 100_000}]}),
+        None,
+    ],
+    ids=lambda _: "",
+)
+def test_invalid_archive_is_skipped(text: str | None, tmp_path: Path) -> None:
+    publish(tmp_path, A)
+    if text is None:
+        os.mkfifo(tmp_path / B)
+    else:
+        (tmp_path / B).write_text(text)
+    assert [job.overview for job in archived_jobs(str(tmp_path), {}).values()] == [summary(A)]

@@ -1,0 +1,35 @@
+"""What is told of a job that is over, when its tasks are no objects any more."""
+
+from __future__ import annotations
+
+import pickle
+
+from fake_cluster import FakeCluster, line_of
+
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.monitoring import views
+from flowyarn_engine.jobmanager.monitoring.completed_jobs import EndedJobs
+from flowyarn_engine.rest import job_responses
+
+
+def test_an_ended_job_looks_as_before_and_is_small() -> None:
+    cluster, ended = FakeCluster(5, 4), EndedJobs()
+    master = cluster.submit(line_of(3, 20))
+    cluster.settle()
+    cluster.take_checkpoint(master)
+    cluster.cancel(master)
+    summary = views.job_summary(master, 7)
+    view = views.job_view(cluster.plane, master, 7)
+    ended.add(summary, view)
+    master.rest()
+    again, line = ended.view(master.job_id, 7), ended.summary(master.job_id, 7)
+    assert again is not None and line is not None
+    for shape in (job_responses.job_details, job_responses.execution_result):
+        assert shape(again) == shape(view)
+    for vertex, before in zip(again.vertices, view.vertices, strict=True):
+        assert job_responses.vertex_details(vertex, 7) == job_responses.vertex_details(before, 7)
+    assert job_responses.job_summary(line) == job_responses.job_summary(summary)
+    assert line.checkpoints is not None and line.checkpoints.history.last_completed is not None
+    assert len(pickle.dumps(ended)) < 100 * 60  # bytes, and subtasks
+    assert list(master.executions.subtasks()) == []
+    assert cluster.plane.handle(cp.CancelJob(master.job_id, 8)) == []

@@ -1,0 +1,60 @@
+from __future__ import annotations
+
+import hashlib
+from pathlib import Path
+
+import pytest
+
+from flowyarn.errors import ClusterError
+from flowyarn_engine.jobmanager.storage.blob_store import BlobStore
+
+
+def named(*contents: bytes) -> dict[str, bytes]:
+    return {hashlib.sha256(data).hexdigest(): data for data in contents}
+
+
+@pytest.fixture(params=["memory", "folder"])
+def store(request: pytest.FixtureRequest, tmp_path: Path) -> BlobStore:
+    return BlobStore(tmp_path if request.param == "folder" else None)
+
+
+def test_a_blob_lives_as_long_as_a_job_refers_to_it(store: BlobStore) -> None:
+    blobs = named(b"a", b"b")
+    a, b = blobs
+    store.add("job1", blobs, blobs)
+    store.add("job2", [a], {})
+    store.drop("job1")
+    assert store.get(a) == b"a"
+    assert store.get(b) is None
+    store.drop("job2")
+    assert store.get(a) is None
+    store.drop("job2")
+
+
+def test_what_did_not_arrive_is_said(store: BlobStore) -> None:
+    with pytest.raises(ClusterError, match="1 of its blobs did not arrive"):
+        store.add("job", named(b"a"), {})
+
+
+def test_what_is_not_what_its_name_says_is_refused(store: BlobStore) -> None:
+    [digest] = named(b"a")
+    with pytest.raises(ClusterError, match="damaged"):
+        store.add("job", [digest], {digest: b"something else"})
+
+
+def test_a_digest_is_not_a_path(tmp_path: Path) -> None:
+    (tmp_path / "outside").write_bytes(b"secret")
+    folder = tmp_path / "blobs"
+    folder.mkdir()
+    assert BlobStore(folder).get("../outside") is None
+
+
+def test_blobs_that_cannot_be_kept_are_a_reason_to_refuse_the_job(tmp_path: Path) -> None:
+    store = BlobStore(tmp_path / "gone")
+    blobs = named(b"a")
+    with pytest.raises(ClusterError, match="files cannot be kept: No such file") as caught:
+        store.add("job", blobs, blobs)
+    assert str(tmp_path) in (caught.value.detail or "")
+    (tmp_path / "gone").mkdir()
+    with pytest.raises(ClusterError, match="did not arrive"):
+        store.add("job", blobs, {})

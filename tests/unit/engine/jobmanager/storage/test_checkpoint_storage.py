@@ -1,0 +1,267 @@
+"""A job's storage: what a run begins with, whatever happened before."""
+
+from __future__ import annotations
+
+import queue
+import shutil
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from deadline import DEADLINE_S
+from msgspec.structs import replace
+
+from flowyarn_engine.checkpoint import metadata
+from flowyarn_engine.checkpoint.messages import (
+    Declined,
+    FolderMade,
+    MakeFolder,
+    NotPublished,
+    Published,
+    Savepoint,
+    Sweep,
+)
+from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import JobCheckpointSettings
+from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
+    CloseStorage,
+    DiscardSavepoint,
+    MarkCommitted,
+    OpenStorage,
+    PublishMetadata,
+    StorageAction,
+    StorageAnswer,
+    StorageOpened,
+    StorageRefused,
+)
+from flowyarn_engine.jobmanager.storage.checkpoint_storage import JobStorage
+from tests.unit.engine.jobmanager.jobmaster.test_job_master import SETTINGS
+
+
+class Storage:
+    """A storage that is asked one thing at a time."""
+
+    def __init__(self, settings: JobCheckpointSettings) -> None:
+        self.answers: queue.Queue[StorageAnswer] = queue.Queue()
+        self.storage = JobStorage("job", settings, self.answers.put, lambda: 5)
+
+    def ask(self, action: StorageAction) -> StorageAnswer:
+        self.storage.carry_out(action)
+        return self.answers.get(timeout=DEADLINE_S)
+
+    def take(self, checkpoint_id: int) -> None:
+        """Take a checkpoint."""
+        assert self.ask(MakeFolder(checkpoint_id, None)) == FolderMade(checkpoint_id)
+        content = CheckpointMetadata(checkpoint_id=checkpoint_id)
+        assert self.ask(PublishMetadata(checkpoint_id, content)) == Published(checkpoint_id, 5)
+
+    def close(self, keep: bool = False, committed: bool = True) -> None:
+        self.storage.carry_out(CloseStorage(keep, committed))
+        self.storage.join(DEADLINE_S)
+
+
+@pytest.fixture
+def open_storage(tmp_path: Path) -> Iterator[Callable[..., Storage]]:
+    opened: list[Storage] = []
+
+    def make(**changes: object) -> Storage:
+        settings = replace(SETTINGS, folder=str(tmp_path / "all" / "job"), **changes)
+        opened.append(Storage(settings))
+        return opened[-1]
+
+    yield make
+    for one in opened:
+        one.close()
+
+
+def test_a_new_job_begins_anew(open_storage: Callable[..., Storage]) -> None:
+    assert open_storage().ask(OpenStorage(1, first=True)) == StorageOpened(1, None, 1)
+
+
+def test_a_job_goes_on_from_its_newest_complete_checkpoint(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    storage = open_storage()
+    storage.ask(OpenStorage(1, first=True))
+    storage.take(1)
+    storage.take(2)
+    storage.storage.carry_out(MarkCommitted(2))
+    storage.ask(MakeFolder(3, None))
+    opened = storage.ask(OpenStorage(2, first=False))
+    assert isinstance(opened, StorageOpened) and opened.state is not None
+    assert opened.state.metadata.checkpoint_id == 2 and opened.state.committed
+    assert opened.state.folder == str(tmp_path / "all" / "job" / "chk-2")
+    assert opened.next_id == 4, "3 was used, if only for a folder"
+
+
+def test_old_checkpoints_go_and_all_at_the_end(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    storage = open_storage()
+    storage.ask(OpenStorage(1, first=True))
+    storage.take(1)
+    storage.take(2)
+    storage.storage.carry_out(Sweep(2))
+    storage.take(3)
+    names = sorted(path.name for path in (tmp_path / "all" / "job").iterdir())
+    assert names == ["chk-2", "chk-3", "leader-1", "shared"]
+    storage.close()
+    assert list((tmp_path / "all").iterdir()) == []
+
+
+def test_results_that_nobody_has_committed_outlive_a_job(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    storage = open_storage()
+    storage.ask(OpenStorage(1, first=True))
+    storage.take(1)
+    storage.storage.carry_out(MarkCommitted(1))
+    storage.take(2)
+    storage.close(committed=False)
+    assert [path.name for path in (tmp_path / "all" / "job").iterdir()] == ["chk-2"]
+
+
+def test_nothing_stays_of_a_job_whose_results_are_committed(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    storage = open_storage()
+    storage.ask(OpenStorage(1, first=True))
+    storage.take(1)
+    storage.storage.carry_out(MarkCommitted(1))
+    storage.close(committed=False)
+    assert list((tmp_path / "all").iterdir()) == []
+
+
+def test_a_retained_checkpoint_starts_another_job(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    storage = open_storage()
+    storage.ask(OpenStorage(1, first=True))
+    storage.take(7)
+    storage.close(keep=True)
+    kept = tmp_path / "all" / "job" / "chk-7"
+    assert [path.name for path in kept.parent.iterdir()] == ["chk-7"]
+    for path in (str(kept), f"{kept}/", f"{kept}/_metadata", str(kept.parent)):
+        schedule = replace(SETTINGS.schedule, interval_ms=0)
+        other = open_storage(savepoint=path, schedule=schedule)
+        opened = other.ask(OpenStorage(1, first=True))
+        assert isinstance(opened, StorageOpened) and opened.state is not None
+        assert (opened.state.folder, opened.next_id) == (str(kept), 8)
+
+
+def test_a_savepoint_outlives_its_job_and_starts_another(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    storage, folder = open_storage(), tmp_path / "mine" / "savepoint-1"
+    storage.ask(OpenStorage(1, first=True))
+    savepoint = Savepoint("request", str(folder))
+    assert storage.ask(MakeFolder(3, savepoint)) == FolderMade(3)
+    (tmp_path / "all" / "job" / "chk-3" / "a.state").write_bytes(b"state")
+    content = CheckpointMetadata(checkpoint_id=3)
+    assert storage.ask(PublishMetadata(3, content, savepoint)) == Published(3, 5)
+    storage.storage.carry_out(MarkCommitted(3))
+    storage.close()
+    moved = folder.rename(tmp_path / "moved")
+    assert (moved / "a.state").read_bytes() == b"state"
+    opened = open_storage(savepoint=str(moved)).ask(OpenStorage(1, first=True))
+    assert isinstance(opened, StorageOpened) and opened.state is not None
+    assert opened.state.metadata.savepoint and opened.state.committed
+
+
+def test_what_is_only_half_there_starts_nothing(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    folder = tmp_path / "mine" / "savepoint-1"
+    folder.mkdir(parents=True)
+    content = CheckpointMetadata(checkpoint_id=3, savepoint=True)
+    content.operators.add().subtasks.add().sections.add(file="a.state")
+    (folder / "_metadata").write_bytes(metadata.write(content))
+    refused = open_storage(savepoint=str(folder)).ask(OpenStorage(1, first=True))
+    assert isinstance(refused, StorageRefused)
+    assert refused.reason.detail == "files that are missing: a.state"
+    refused = open_storage(savepoint=str(folder.parent)).ask(OpenStorage(1, first=True))
+    assert isinstance(refused, StorageRefused)
+    assert refused.reason.hint == "there are savepoints in it: savepoint-1"
+
+
+def test_a_savepoint_without_room_is_declined_and_leaves_nothing(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    storage = open_storage()
+    storage.ask(OpenStorage(1, first=True))
+    (tmp_path / "file").write_text("")
+    declined = storage.ask(MakeFolder(1, Savepoint("request", str(tmp_path / "file" / "mine"))))
+    assert isinstance(declined, Declined) and "file/mine" in declined.reason
+    savepoint = Savepoint("request", str(tmp_path / "mine"))
+    storage.ask(MakeFolder(2, savepoint))
+    (tmp_path / "mine" / "_metadata").write_text("in the way")
+    content = CheckpointMetadata(checkpoint_id=2)
+    refused = storage.ask(PublishMetadata(2, content, savepoint))
+    assert isinstance(refused, NotPublished) and "mine/_metadata" in refused.reason
+    storage.storage.carry_out(DiscardSavepoint(savepoint.folder))
+    storage.take(3)
+    assert not (tmp_path / "mine").exists()
+
+
+def test_a_path_without_a_checkpoint_is_refused(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    refused = open_storage(savepoint=str(tmp_path)).ask(OpenStorage(1, first=True))
+    assert isinstance(refused, StorageRefused)
+    assert refused.reason.message == f"{tmp_path} is no checkpoint or savepoint"
+
+
+def test_a_folder_that_cannot_be_made_is_named(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    (tmp_path / "all").write_text("a file")
+    refused = open_storage().ask(OpenStorage(1, first=True))
+    assert isinstance(refused, StorageRefused)
+    assert str(tmp_path / "all") in refused.reason.message
+    assert "execution.checkpointing.dir" in refused.reason.hint
+
+
+def test_so_is_the_folder_of_temporary_files_where_that_is_missing(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    missing = str(tmp_path / "missing" / "mine")
+    refused = open_storage(parent=missing).ask(OpenStorage(1, first=True))
+    assert isinstance(refused, StorageRefused)
+    assert str(tmp_path / "missing") in refused.reason.message
+
+
+def test_a_folder_that_was_removed_is_told(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    storage = open_storage()
+    storage.ask(OpenStorage(1, first=True))
+    shutil.rmtree(tmp_path / "all")
+    refused = storage.ask(OpenStorage(2, first=False))
+    assert isinstance(refused, StorageRefused)
+    assert refused.reason.message == f"the job's checkpoints are gone from {tmp_path}/all/job"
+
+
+def test_a_damaged_checkpoint_is_passed_over(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    storage = open_storage()
+    storage.ask(OpenStorage(1, first=True))
+    storage.take(1)
+    storage.take(2)
+    (tmp_path / "all" / "job" / "chk-2" / "_metadata").write_bytes(b"FLOWCHKP")
+    opened = storage.ask(OpenStorage(2, first=False))
+    assert isinstance(opened, StorageOpened) and opened.state is not None
+    assert opened.state.metadata.checkpoint_id == 1
+
+
+def test_what_the_file_system_refuses_is_told(
+    open_storage: Callable[..., Storage], tmp_path: Path
+) -> None:
+    storage = open_storage()
+    storage.ask(OpenStorage(1, first=True))
+    storage.ask(MakeFolder(1, None))
+    (tmp_path / "all" / "job" / "chk-1").rmdir()
+    published = storage.ask(PublishMetadata(1, CheckpointMetadata(checkpoint_id=1)))
+    assert isinstance(published, NotPublished) and "chk-1" in published.reason
+    (tmp_path / "all" / "job" / "leader-1").rmdir()
+    assert isinstance(storage.ask(MakeFolder(2, None)), Declined)

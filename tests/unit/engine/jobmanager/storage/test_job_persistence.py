@@ -1,0 +1,261 @@
+"""JobManagers that follow each other, or that do not know yet that they were followed."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from functools import partial
+from pathlib import Path
+
+import pytest
+from deadline import DEADLINE_S
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.common.job_status import JobStatus
+from flowyarn.errors import ClusterError, StateError
+from flowyarn.system.clock import SystemClock
+from flowyarn_engine.checkpoint.files import LocalFiles
+from flowyarn_engine.checkpoint.store import NotLeaderError
+from flowyarn_engine.coordination.host import CoordinatorFactory, OnEnd, OnMessage
+from flowyarn_engine.graph.job_file import APPLIED
+from flowyarn_engine.jobmanager.job_manager import JobManager
+from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
+from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
+from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.storage.job_store import JobStore
+from flowyarn_engine.rest import job_responses
+from flowyarn_engine.rest.archive_responses import answers
+from flowyarn_engine.rpc.commands import failure
+from flowyarn_engine.rpc.control_pb2 import StartSlot
+from flowyarn_engine.rpc.link import BlobSource
+from tests.unit.engine.jobmanager.graphs import graph
+from tests.unit.engine.jobmanager.test_job_manager import Host
+
+JOB = "1" * 32
+
+
+async def next_leader(
+    folder: Path,
+    coordinators: CoordinatorFactory | None = None,
+    begins_empty: bool = False,
+    **options: str,
+) -> tuple[JobManager, KeptJobs]:
+    """A JobManager that has taken over, without TaskManagers."""
+    store = JobStore(LocalFiles(), str(folder / "ha"))
+    kept = KeptJobs(store, store.lead())
+    options.setdefault("execution_checkpointing_dir", str(folder / "checkpoints"))
+    configuration = Configuration({key.replace("_", "."): one for key, one in options.items()})
+    job_manager = JobManager(
+        configuration,
+        SystemClock(),
+        epoch=str(kept.epoch),
+        kept=kept,
+        coordinators=coordinators,
+        archivist=Archivist(partial(answers, configuration=configuration)),
+    )
+    job_manager.start()
+    await job_manager.recover(begins_empty=begins_empty)
+    return job_manager, kept
+
+
+async def leave(job_manager: JobManager) -> None:
+    """Its process ends; what it has begun to write is written."""
+    job_manager.abandon()
+    await job_manager.close(grace_s=5)
+
+
+def test_how_a_job_ended_is_known_to_the_next_one(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        first, _ = await next_leader(tmp_path, slot_request_timeout="1 ms")
+        await first.submit(graph("source*2"), {})
+        before = await first.wait_ended(JOB)
+        await leave(first)
+        second, _ = await next_leader(tmp_path)
+        [job] = second.jobs()
+        after = second.job_details(JOB)
+        assert (job.status, job.start_ms, job.end_ms) == (
+            JobStatus.FAILED,
+            before.start_ms,
+            before.end_ms,
+        )
+        assert before.root_failure and after.root_failure
+        assert after.root_failure.failure.message == before.root_failure.failure.message
+        assert job.restarts == before.restarts == 0
+        told = second.archives[JOB].answer(f"/jobs/{JOB}/exceptions")
+        assert told == job_responses.exceptions(before, 16)
+        assert not second.ends.outlives_us(JOB)
+        await leave(second)
+
+    asyncio.run(scenario())
+
+
+def test_a_job_that_goes_on_remembers_its_start_and_its_failures(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        job = graph("source")
+        first, _ = await next_leader(tmp_path)
+        await first.submit(job, {})
+        begun_ms = first.job_details(JOB).start_ms
+        await leave(first)
+        second, _ = await next_leader(tmp_path)
+        assert second.job_details(JOB).start_ms == pytest.approx(begun_ms, abs=1000)
+        master = second._plane.dispatcher.master(JOB)
+        reason = failure("ValueError", "bad", task="Map (1/2)")
+        master.failures.add(FailureRecord(reason, 7), master.status)
+        master.failures.restarts_for(FailureRecord(reason, 7))
+        master.restarts += 1
+        assert second._kept is not None
+        second._kept.restarted(master)
+        await leave(second)
+        third, _ = await next_leader(tmp_path)
+        told = third.job_details(JOB)
+        assert [one.failure.message for one in told.failures] == ["bad"]
+        causes = [one.cause.partition(":")[0] for one in told.last_restarts]
+        assert causes == ["JobManagerLost", "ValueError", "JobManagerLost"]
+        await leave(third)
+
+    asyncio.run(scenario())
+
+
+def test_a_job_finds_its_checkpoints_whatever_the_next_one_is_told(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        job = graph("source")
+        job.configuration["execution.checkpointing.interval"] = "1 s"
+        first, _ = await next_leader(tmp_path, execution_checkpointing_dir=f"{tmp_path}/a")
+        await first.submit(job, {})
+        assert (tmp_path / "a" / JOB / "leader-1").exists()
+        await leave(first)
+        second, _ = await next_leader(tmp_path, execution_checkpointing_dir=f"{tmp_path}/b")
+        while not (tmp_path / "a" / JOB / "leader-2").exists():
+            await asyncio.sleep(0.001)
+        assert (second.job_status(JOB), second.jobs()[0].restarts) == (JobStatus.RUNNING, 1)
+        assert await second.submit(job, {}) == JOB  # a client that had no answer
+        await leave(second)
+
+    asyncio.run(scenario())
+
+
+def test_jobs_wait_for_a_cluster_that_returns_unless_it_starts_empty(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        job = graph("source")
+        job.configuration["execution.checkpointing.interval"] = "1 s"
+        first, _ = await next_leader(tmp_path)
+        await first.submit(job, {})
+        await first.close(returns=True)
+        assert first.job_status(JOB) is JobStatus.SUSPENDED and first.ends.outlives_us(JOB)
+        second, _ = await next_leader(tmp_path)
+        assert second.job_status(JOB) is JobStatus.RUNNING
+        await second.close(returns=True)
+        third, _ = await next_leader(tmp_path, begins_empty=True)
+        while third.ends.outlives_us(JOB):
+            await asyncio.sleep(0.001)
+        await third.close(returns=True)
+        fourth, _ = await next_leader(tmp_path)
+        assert fourth.job_status(JOB) is JobStatus.SUSPENDED and not fourth.ends.outlives_us(JOB)
+        await leave(fourth)
+
+    asyncio.run(scenario())
+
+
+def test_what_a_deposed_one_does_counts_no_more(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        first, kept = await next_leader(tmp_path)
+        await first.submit(graph("source"), {})
+        second, _ = await next_leader(tmp_path)
+        await first.cancel(JOB)
+        assert isinstance(await asyncio.wait_for(kept.deposed, DEADLINE_S), NotLeaderError)
+        assert (first.job_status(JOB), first.ends.outlives_us(JOB)) == (JobStatus.CANCELED, True)
+        with pytest.raises(ClusterError, match="another JobManager has taken over"):
+            await first.submit(graph("source", "2" * 32), {})
+        await leave(first)
+        await leave(second)
+        third, _ = await next_leader(tmp_path)
+        assert [(job.id, job.status) for job in third.jobs()] == [(JOB, JobStatus.RUNNING)]
+        await leave(third)
+
+    asyncio.run(scenario())
+
+
+def test_a_deposed_one_lets_no_coordinator_clean_up(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        hosts: list[Host] = []
+
+        def factory(start: StartSlot, _: BlobSource, say: OnMessage, end: OnEnd) -> Host:
+            hosts.append(Host(start, say, end))
+            return hosts[-1]
+
+        async def coordinators(count: int) -> None:
+            while len(hosts) < count:
+                await asyncio.sleep(0.001)
+
+        job = graph("source!")
+        job.configuration["execution.checkpointing.interval"] = "1 h"
+        first, kept = await next_leader(tmp_path, factory)
+        await first.submit(job, {})
+        await coordinators(1)
+        second, _ = await next_leader(tmp_path, factory)
+        await coordinators(2)
+        await first.cancel(JOB)
+        await asyncio.wait_for(kept.deposed, DEADLINE_S)
+        await leave(first)
+        await second.cancel(JOB)
+        while len(hosts[1].messages) < 2:
+            await asyncio.sleep(0.001)
+        assert hosts[0].messages == ["start_coordinators", "stop"]
+        assert hosts[1].messages == ["start_coordinators", "shutdown"]
+        await leave(second)
+
+    asyncio.run(scenario())
+
+
+def test_no_job_begins_where_one_is_damaged(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        first, _ = await next_leader(tmp_path)
+        for digit in "123":
+            await first.submit(graph("source", digit * 32), {})
+        await leave(first)
+        (tmp_path / "ha" / "jobs" / ("2" * 32) / "graph-0").write_bytes(b"")
+        with pytest.raises(StateError, match=f"{'2' * 32} cannot be read"):
+            await next_leader(tmp_path)
+        assert len(list((tmp_path / "ha" / "jobs").iterdir())) == 3
+
+    asyncio.run(scenario())
+
+
+def test_checkpoints_go_whose_job_ended_just_before_its_job_manager(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        job = graph("source")
+        job.configuration["execution.checkpointing.interval"] = "1 s"
+        job.configuration["execution.checkpointing.dir"] = str(tmp_path / "all")
+        first, _ = await next_leader(tmp_path)
+        await first.submit(job, {})
+        await first.cancel(JOB)
+        await first.wait_ended(JOB)
+        await leave(first)
+        (tmp_path / "all" / JOB / "leader-1").mkdir(parents=True, exist_ok=True)
+        (tmp_path / "all" / JOB / "chk-1").mkdir(exist_ok=True)
+        second, _ = await next_leader(tmp_path)
+        while (tmp_path / "all" / JOB).exists():
+            await asyncio.sleep(0.001)
+        await leave(second)
+
+    asyncio.run(scenario())
+
+
+def test_a_job_that_was_refused_late_does_not_come_back(tmp_path: Path) -> None:
+    """Two `flow apply` at once: while one job is being kept, the other one is."""
+
+    async def scenario() -> None:
+        first, _ = await next_leader(tmp_path)
+        jobs = [graph("source", number * 32) for number in "12"]
+        for job in jobs:
+            job.configuration[APPLIED] = json.dumps({"folder": "shop", "name": "visits"})
+        submitted = (first.submit(job, {}) for job in jobs)
+        outcomes = await asyncio.gather(*submitted, return_exceptions=True)
+        [refusal] = [answer for answer in outcomes if isinstance(answer, ClusterError)]
+        assert "runs for it already" in str(refusal)
+        await leave(first)
+        second, _ = await next_leader(tmp_path)
+        assert len(second.jobs()) == 1
+        await leave(second)
+
+    asyncio.run(scenario())

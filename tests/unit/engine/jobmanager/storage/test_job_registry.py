@@ -1,0 +1,189 @@
+"""Job records: which new jobs are rejected, resumed or started fresh."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.common.job_status import JobStatus
+from flowyarn.errors import FlowyarnError, StateError
+from flowyarn.hadoop.job_records import JobRecords
+from flowyarn.system.ids import random_id
+from flowyarn_engine.checkpoint.files import LocalFiles
+from flowyarn_engine.checkpoint.store import CheckpointStore
+from flowyarn_engine.graph.job_file import APPLIED
+from flowyarn_engine.graph.job_graph_pb2 import JobGraph
+from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
+    DefaultStorage,
+    checkpoint_settings,
+)
+from flowyarn_engine.jobmanager.storage.job_registry import Ending, JobRegistry
+
+RESUME = {"execution.state-recovery.lost-job": "resume"}
+IGNORE = {"execution.state-recovery.lost-job": "ignore"}
+APPLIED_JOB = {APPLIED: json.dumps({"folder": "shop", "name": "ledger"})}
+
+
+class Job:
+    """A job named "ledger" in an application of its own."""
+
+    def __init__(self, yarn: Yarn, options: dict[str, str], savepoint: str) -> None:
+        self._yarn = yarn
+        self.application_id = f"application_1_{len(yarn.ended)}"
+        yarn.ended[self.application_id] = False
+        options = {"execution.checkpointing.interval": "1 s", **options}
+        self.graph = JobGraph(
+            job_id=random_id(), name="ledger", configuration=options, savepoint_path=savepoint
+        )
+        settings = checkpoint_settings(Configuration(), self.graph, yarn.storage)
+        assert settings is not None
+        self.directory = settings.folder
+        self.registry = JobRegistry(
+            yarn.records, self.application_id, yarn.ended.get, Configuration()
+        )
+        self.registry.admit(self.graph, self.directory, len(yarn.ended))
+        self.store = CheckpointStore(LocalFiles(), self.directory, 1)
+        self.store.submit()
+
+    def checkpoint(self, number: int = 1) -> Job:
+        self.store.make_folder(number)
+        self.store.publish(number, b"")
+        return self
+
+    def lose(self) -> Job:
+        self._yarn.ended[self.application_id] = True
+        return self
+
+    def end(self, status: JobStatus, has_checkpointed: bool = True, state: str = "") -> None:
+        self.registry.ended(Ending("ledger", self.graph.job_id, status, has_checkpointed, state))
+        self.lose()
+
+
+class Yarn:
+    def __init__(self, directory: Path) -> None:
+        self.records = JobRecords(f"file://{directory}")
+        self.storage = DefaultStorage(str(directory / "checkpoints"), shared=True)
+        self.ended: dict[str, bool | None] = {}
+
+    def run(self, options: dict[str, str] = {}, savepoint: str = "") -> Job:  # noqa: B006
+        return Job(self, options, savepoint)
+
+
+@pytest.fixture
+def yarn(tmp_path: Path) -> Yarn:
+    return Yarn(tmp_path)
+
+
+def test_lost_job_blocks_a_fresh_start(yarn: Yarn) -> None:
+    lost = yarn.run().checkpoint().lose()
+    with pytest.raises(StateError, match=f"was lost with {lost.application_id}") as error:
+        yarn.run()
+    assert lost.directory in str(error.value) and "lost-job=resume" in str(error.value)
+
+
+def test_resume_fences_the_lost_job_manager(yarn: Yarn) -> None:
+    lost = yarn.run().checkpoint().lose()
+    assert yarn.run(RESUME).graph.savepoint_path == lost.directory
+    with pytest.raises(FlowyarnError):
+        lost.checkpoint(2)
+
+
+def test_ignore_starts_fresh_once_and_for_all(yarn: Yarn) -> None:
+    lost = yarn.run().checkpoint().lose()
+    fresh = yarn.run(IGNORE)
+    assert fresh.graph.savepoint_path == ""
+    fresh.end(JobStatus.FAILED, has_checkpointed=False)
+    assert yarn.records.read() == [] and Path(lost.directory, "chk-1", "_metadata").exists()
+
+
+@pytest.mark.parametrize("status", [JobStatus.FINISHED, JobStatus.CANCELED, JobStatus.FAILED])
+def test_ended_job_blocks_nothing(yarn: Yarn, status: JobStatus) -> None:
+    yarn.run().checkpoint().lose()
+    yarn.run(RESUME).checkpoint().end(status)
+    assert yarn.records.read() == []
+
+
+def test_failed_job_is_resumed_only_on_request(yarn: Yarn) -> None:
+    failed = yarn.run().checkpoint()
+    failed.end(JobStatus.FAILED, state=failed.directory)
+    resumed = yarn.run(RESUME).checkpoint()
+    assert resumed.graph.savepoint_path == failed.directory
+    resumed.end(JobStatus.FAILED, state=resumed.directory)
+    assert yarn.run().graph.savepoint_path == ""
+    assert len(yarn.records.read()) == 1
+
+
+@pytest.mark.parametrize("first, second", [(APPLIED_JOB, {}), ({}, APPLIED_JOB)])
+def test_run_and_apply_see_each_others_lost_jobs(
+    yarn: Yarn, first: dict[str, str], second: dict[str, str]
+) -> None:
+    lost = yarn.run(first).checkpoint().lose()
+    with pytest.raises(StateError):
+        yarn.run(second)
+    assert yarn.run(second | RESUME).graph.savepoint_path == lost.directory
+
+
+def test_entries_of_other_manifests_do_not_block(yarn: Yarn) -> None:
+    yarn.run(APPLIED_JOB).checkpoint().lose()
+    yarn.run({APPLIED: json.dumps({"folder": "other", "name": "ledger"})})
+    assert len(yarn.records.read()) == 2
+
+
+@pytest.mark.parametrize("status", [JobStatus.FAILED, JobStatus.CANCELED])
+def test_resume_without_a_checkpoint_leaves_the_job_lost(yarn: Yarn, status: JobStatus) -> None:
+    lost = yarn.run().checkpoint().lose()
+    yarn.run(RESUME).end(status, has_checkpointed=False)
+    assert yarn.run(RESUME).graph.savepoint_path == lost.directory
+
+
+def test_job_that_is_lost_twice_resumes_from_its_newest_state(yarn: Yarn) -> None:
+    first = yarn.run().checkpoint().lose()
+    yarn.run(RESUME).lose()
+    third = yarn.run(RESUME)
+    assert third.graph.savepoint_path == first.directory, "the second job took no checkpoint"
+    third.checkpoint().lose()
+    assert yarn.run(RESUME).graph.savepoint_path == third.directory
+
+
+def test_jobs_with_one_name_do_not_block_each_other_while_they_run(yarn: Yarn) -> None:
+    jobs = [yarn.run().checkpoint() for _ in range(2)]
+    for job in jobs:
+        job.lose()
+    with pytest.raises(StateError, match="-s and one of these paths"):
+        yarn.run(RESUME)
+    yarn.run(savepoint=f"{jobs[0].directory}/chk-1")
+    assert yarn.run(RESUME).graph.savepoint_path == jobs[1].directory
+
+
+def test_job_without_state_blocks_nothing_and_is_forgotten(yarn: Yarn) -> None:
+    yarn.run().lose()
+    shutil.rmtree(yarn.run().checkpoint().lose().directory)
+    assert [yarn.run().graph.job_id] == [record.job_id for record in yarn.records.read()]
+
+
+def test_unknown_application_state_blocks_but_does_not_fence(yarn: Yarn) -> None:
+    other = yarn.run().checkpoint()
+    yarn.ended[other.application_id] = None
+    with pytest.raises(StateError):
+        yarn.run()
+    other.checkpoint(2)
+
+
+def test_manifest_entry_retains_only_its_last_job(yarn: Yarn) -> None:
+    yarn.run(APPLIED_JOB).checkpoint().lose()
+    yarn.run(APPLIED_JOB).end(JobStatus.CANCELED)
+    yarn.run(APPLIED_JOB).end(JobStatus.FINISHED, state="/savepoint")
+    [record] = yarn.records.read()
+    assert (record.status, record.final_state) == ("FINISHED", "/savepoint")
+
+
+def test_damaged_record_names_its_file(yarn: Yarn, tmp_path: Path) -> None:
+    yarn.run()
+    [path] = (tmp_path / "jobs").iterdir()
+    path.write_text("[]")
+    with pytest.raises(StateError, match=f"{path} is damaged"):
+        yarn.run()

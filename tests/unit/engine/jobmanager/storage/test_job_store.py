@@ -1,0 +1,111 @@
+"""Jobs that outlive their JobManager, on a real disk."""
+
+from __future__ import annotations
+
+import hashlib
+from pathlib import Path
+
+import pytest
+
+from flowyarn.common.job_status import JobStatus
+from flowyarn.errors import StateError
+from flowyarn_engine.checkpoint.files import LocalFiles
+from flowyarn_engine.checkpoint.store import NotLeaderError
+from flowyarn_engine.jobmanager.jobmaster.job_messages import NO_PAST, JobEnd
+from flowyarn_engine.jobmanager.storage.job_store import JobStore
+from flowyarn_engine.rpc.commands import failure
+from tests.unit.engine.jobmanager.graphs import graph
+
+JOB = "1" * 32
+BLOBS = {hashlib.sha256(data).hexdigest(): data for data in (b"one", b"two")}
+
+
+def leader(folder: Path) -> JobStore:
+    store = JobStore(LocalFiles(), str(folder))
+    store.lead()
+    return store
+
+
+def test_the_next_leader_finds_a_job_as_it_was(tmp_path: Path) -> None:
+    first = leader(tmp_path)
+    job = graph("source*2 -HASH-> sum*2")
+    first.keep(job, BLOBS)
+    job.vertices[1].parallelism = 3
+    first.restarted(job, 4)
+    second = leader(tmp_path)
+    assert second.job_ids() == [JOB]
+    found = second.read(JOB)
+    assert (found.graph, found.restarts, found.end) == (job, 4, None)
+    assert second.read_blobs(JOB) == BLOBS
+    assert [one.name for one in (tmp_path / "jobs" / JOB).glob("graph-*")] == ["graph-4"]
+
+
+def test_a_job_of_the_first_release_is_read(tmp_path: Path) -> None:
+    store = leader(tmp_path)
+    store.keep(graph("source"), BLOBS)
+    data = graph("source").SerializeToString()
+    sealed = b"flowyarn job 1\n" + hashlib.sha256(data).digest() + data
+    (tmp_path / "jobs" / JOB / "graph-0").write_bytes(sealed)
+    found = store.read(JOB)
+    assert (found.graph, found.past) == (graph("source"), NO_PAST)
+
+
+def test_how_a_job_ended_is_kept_until_it_is_forgotten(tmp_path: Path) -> None:
+    store = leader(tmp_path)
+    store.keep(graph("source"), BLOBS)
+    end = JobEnd(JobStatus.FAILED, 5, 7, failure("ValueError", "bad", task="Map (1/2)"))
+    store.ended(JOB, end)
+    assert leader(tmp_path).read(JOB).end == end
+    assert not (tmp_path / "jobs" / JOB / "blobs.zip").exists()
+    leader(tmp_path).forget(JOB)
+    assert leader(tmp_path).job_ids() == []
+
+
+def test_a_deposed_leader_is_told_so(tmp_path: Path) -> None:
+    first = leader(tmp_path)
+    first.keep(graph("source"), BLOBS)
+    second = leader(tmp_path)
+    assert (first.leads(), second.leads()) == (False, True)
+    with pytest.raises(NotLeaderError, match="another JobManager has taken over"):
+        first.keep(graph("source", "2" * 32), {})
+    with pytest.raises(NotLeaderError):
+        first.ended(JOB, JobEnd(JobStatus.FINISHED, 1, 2))
+    with pytest.raises(NotLeaderError):
+        first.forget(JOB)
+    assert (second.job_ids(), second.read(JOB).end) == ([JOB], None)
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "why"),
+    [
+        ("graph-0", b"", "this version of flowyarn cannot read its graph"),
+        ("graph-0", None, "its graph is not what it was"),
+        ("end", b"{}", "how it ended cannot be read: 'failure'"),
+    ],
+)
+def test_a_damaged_job_is_named(name: str, content: bytes | None, why: str, tmp_path: Path) -> None:
+    store = leader(tmp_path)
+    store.keep(graph("source"), BLOBS)
+    path = tmp_path / "jobs" / JOB / name
+    path.write_bytes(path.read_bytes()[:-1] if content is None else content)
+    with pytest.raises(StateError) as caught:
+        store.read(JOB)
+    assert str(path.parent) in caught.value.message
+    assert caught.value.detail == why
+
+
+def test_what_is_no_job_is_named(tmp_path: Path) -> None:
+    store = leader(tmp_path)
+    (tmp_path / "jobs" / "something").mkdir()
+    with pytest.raises(StateError, match="something cannot be read") as caught:
+        store.read("something")
+    assert caught.value.detail == "no job is in it"
+
+
+def test_damaged_blobs_are_named(tmp_path: Path) -> None:
+    store = leader(tmp_path)
+    store.keep(graph("source"), BLOBS)
+    path = tmp_path / "jobs" / JOB / "blobs.zip"
+    path.write_bytes(path.read_bytes()[:-9])
+    with pytest.raises(StateError, match="cannot be read"):
+        store.read_blobs(JOB)

@@ -1,0 +1,52 @@
+from __future__ import annotations
+
+import pytest
+
+from flowyarn_engine.network.buffer_debloater import HELD_S, ROWS_MAX, SHARE_S_MIN, Pace
+
+
+def pace_of(channels: int, *calls: tuple[int, float]) -> Pace:
+    pace = Pace(channels)
+    for rows, seconds in calls:
+        pace.took(rows, seconds)
+    return pace
+
+
+def test_one_record_tells_the_pace() -> None:
+    assert pace_of(1).rows == 1
+    assert pace_of(1, (1, 0.001)).rows == 200
+
+
+@pytest.mark.parametrize("channels", [1, 3, 8, 40])
+def test_all_channels_together_hold_what_was_taken_lately(channels: int) -> None:
+    pace = pace_of(channels, *[(5, 0.005)] * 100)
+    assert abs(pace.rows * channels - HELD_S / 0.001) <= channels / 2
+
+
+def test_each_channel_holds_a_record_at_least_and_what_bridges_a_grant() -> None:
+    assert pace_of(8, (1, 60.0)).rows == 1
+    assert pace_of(1000, *[(10, 0.001)] * 100).rows == round(SHARE_S_MIN / 0.0001)
+
+
+def test_a_task_that_becomes_slow_or_quick_is_known_after_the_time_that_counts() -> None:
+    pace = pace_of(1, *[(1000, 0.001)] * 1000)
+    assert pace.rows >= 199_000
+    pace.took(20, HELD_S)
+    slow = pace.rows
+    pace.took(20, HELD_S)
+    assert slow < 110_000 and pace.rows < 60_000
+    for _ in range(20):
+        pace.took(20, HELD_S)
+    assert pace.rows == 20
+    for _ in range(400):
+        pace.took(1000, 0.001)
+    assert pace.rows > 150_000
+
+
+def test_what_has_no_records_takes_time_too() -> None:
+    pace = pace_of(1, (100, 0.1), (0, 0.1))
+    assert pace.rows == 100
+
+
+def test_columns_are_not_bounded() -> None:
+    assert pace_of(1, (10_000_000, 0.000_1)).rows == ROWS_MAX

@@ -1,0 +1,123 @@
+"""What REST tells of checkpoints. Flink's fields are checked against its own answers."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from flowyarn_engine.checkpoint import messages as msg
+from flowyarn_engine.jobmanager.control import control_plane as cp
+from flowyarn_engine.jobmanager.jobmaster.restart_strategy import NoRestart
+from flowyarn_engine.jobmanager.monitoring import views
+from flowyarn_engine.rest import checkpoint_responses as shapes
+from tests.unit.engine.checkpoint.watched import WatchedJob
+from tests.unit.engine.jobmanager.graphs import graph, vertex_id
+
+#: What Flink 1.20.1 tells of a checkpoint, besides what depends on its status.
+FIELDS = {
+    *("className", "id", "status", "is_savepoint", "savepointFormat", "checkpoint_type"),
+    *("trigger_timestamp", "latest_ack_timestamp", "end_to_end_duration", "tasks"),
+    *("checkpointed_size", "state_size", "alignment_buffered", "processed_data", "persisted_data"),
+    *("num_subtasks", "num_acknowledged_subtasks"),
+}
+
+
+def view(watched: WatchedJob) -> views.JobView:
+    """A job of one source and two maps, with those checkpoints."""
+    plane = cp.ControlPlane(cp.Settings(), "e1", lambda graph: NoRestart())
+    plane.handle(cp.SubmitJob(graph("source*1 -HASH-> map*2"), 0))
+    master: Any = plane.dispatcher.job("1" * 32)
+    master.checkpoints = watched.checkpoints()
+    return views.job_view(plane, master, now_ms=9000)
+
+
+@pytest.fixture
+def job() -> views.JobView:
+    """Checkpoint 1 is complete, 2 has failed, 3 waits for a map."""
+    watched = WatchedJob()
+    watched.checkpoint(1, at_ms=1000)
+    watched.begin(2, at_ms=2000)
+    watched.hear(msg.Declined(2, "disk full", 2050))
+    watched.begin(3, at_ms=3000)
+    watched.acknowledge(3, "s", "m2", at_ms=3040)
+    return view(watched)
+
+
+def test_the_newest_checkpoint_comes_first(job: views.JobView) -> None:
+    told = shapes.statistics(job.checkpoints)
+    assert told["counts"] == dict(restored=0, total=3, in_progress=1, completed=1, failed=1)
+    waiting, failed, completed = told["history"]
+    assert told["latest"] == dict(completed=completed, failed=failed, savepoint=None, restored=None)
+    assert waiting.keys() == FIELDS | {"waits_for"}
+    assert (waiting["className"], waiting["waits_for"]) == ("in_progress", "Map (1/2)")
+    assert (waiting["num_subtasks"], waiting["num_acknowledged_subtasks"]) == (3, 2)
+    assert failed.keys() == FIELDS | {"failure_timestamp", "failure_message"}
+    assert (failed["failure_timestamp"], failed["failure_message"]) == (2050, "disk full")
+    assert completed.keys() == FIELDS | {"external_path", "discarded"}
+    assert completed["external_path"] == "/checkpoints/job/chk-1"
+    assert completed["latest_ack_timestamp"] == 1100
+    assert (completed["end_to_end_duration"], completed["state_size"]) == (300, 30)
+
+
+def test_quantiles_are_flinks() -> None:
+    """The durations, and what Flink 1.20.1 made of them."""
+    spread = shapes._spread([10024, 5172, 5674, 5636, 1462])
+    assert spread == dict(min=1462, max=10024, avg=5593, p50=5636.0, p90=10024.0) | dict.fromkeys(
+        ("p95", "p99", "p999"), 10024.0
+    )
+
+
+def test_a_checkpoint_is_told_by_vertex(job: views.JobView) -> None:
+    assert job.checkpoints is not None
+    record = job.checkpoints.history.checkpoints[-1]
+    source, maps = shapes.details(job.checkpoints, record, job)["tasks"].values()
+    assert (source["num_subtasks"], source["num_acknowledged_subtasks"]) == (1, 1)
+    assert (maps["num_subtasks"], maps["num_acknowledged_subtasks"]) == (2, 1)
+    assert (maps["state_size"], maps["end_to_end_duration"]) == (10, 40)
+
+
+def test_a_checkpoint_is_told_by_subtask(job: views.JobView) -> None:
+    assert job.checkpoints is not None
+    record = job.checkpoints.history.checkpoints[-1]
+    [vertex] = [one for one in job.vertices if one.id == vertex_id("map")]
+    told = shapes.subtasks(record, shapes.parts_of(record, job, vertex))
+    pending, there = told["subtasks"]
+    assert pending == {"className": "pending", "index": 0, "status": "pending_or_failed"}
+    assert (there["index"], there["ack_timestamp"]) == (1, 3040)
+    assert (there["checkpoint"], there["start_delay"]) == ({"sync": 2, "async": 3}, 4)
+    assert there["alignment"]["duration"] == 1
+    assert told["summary"]["checkpoint_duration"]["async"]["max"] == 3
+
+
+def test_savepoints_and_restores_are_told() -> None:
+    watched = WatchedJob()
+    watched.hear(msg.Asked(msg.Savepoint("request", "/s", stop=True), 500))
+    watched.history.restored(7, 100, "/old/chk-7", is_savepoint=False)
+    told = shapes.statistics(view(watched).checkpoints)
+    assert told["counts"]["restored"] == 1
+    assert told["latest"]["restored"] == {
+        "id": 7,
+        "restore_timestamp": 100,
+        "is_savepoint": False,
+        "external_path": "/old/chk-7",
+    }
+    [savepoint] = told["history"]
+    assert (savepoint["is_savepoint"], savepoint["savepointFormat"]) == (True, "CANONICAL")
+    assert savepoint["checkpoint_type"] == "SYNC_SAVEPOINT"
+
+
+def test_a_job_that_is_over_has_left_none_but_those_that_it_keeps(job: views.JobView) -> None:
+    assert job.checkpoints is not None
+    told = shapes.statistics(replace(job.checkpoints, removed=True))
+    assert told["latest"]["completed"]["discarded"]
+    assert not shapes.statistics(job.checkpoints)["latest"]["completed"]["discarded"]
+
+
+def test_the_settings_are_those_of_the_job(job: views.JobView) -> None:
+    told = shapes.config(job)
+    assert (told["mode"], told["interval"], told["timeout"]) == ("exactly_once", 1000, 500)
+    assert told["externalization"] == {"enabled": True, "delete_on_cancellation": False}
+    assert told["tolerable_failed_checkpoints"] == 100
+    assert told["checkpoint_storage"] == "FileSystemCheckpointStorage"

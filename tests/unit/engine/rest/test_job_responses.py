@@ -1,0 +1,101 @@
+"""What the numbers of subtasks become: Flink's percentiles, and its back-pressure."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from flowyarn_engine.jobmanager.jobmaster.states import ExecutionState
+from flowyarn_engine.jobmanager.monitoring.views import (
+    AttemptView,
+    FailureView,
+    IoView,
+    SubtaskView,
+    VertexView,
+)
+from flowyarn_engine.rest import job_responses, metrics
+from flowyarn_engine.rpc import control_pb2 as pb
+
+
+@pytest.mark.parametrize(
+    ("values", "quartiles"),
+    [
+        ([7], (7, 7, 7, 7)),
+        # What Flink 1.20.1 answered for two subtasks.
+        ([12, 17], (12, 14, 17, 17)),
+        ([40061, 38832], (38832, 39446, 40061, 40061)),
+        ([1, 2, 3, 4, 5, 6, 7], (2, 4, 6, 7)),
+    ],
+)
+def test_percentiles_are_flinks(values: list[int], quartiles: tuple[int, ...]) -> None:
+    spread: dict[str, Any] = job_responses._spread(values)
+    assert tuple(spread[name] for name in ("p25", "median", "p75", "p95")) == quartiles
+    assert (spread["min"], spread["max"], spread["sum"]) == (min(values), max(values), sum(values))
+
+
+def test_the_first_line_of_a_stack_trace_is_the_reason() -> None:
+    """Dashboards and scripts show that line alone."""
+    told = 'Traceback (most recent call last):\n  File "job.py"\nValueError: no price\nin line 7\n'
+    failure = pb.Failure(
+        error_class="ValueError", message="no price\nin line 7", traceback=told, detail="in Map"
+    )
+    view = FailureView(failure, 0, "Map (1/2)#0", "manager", "host", 0, 0)
+    entry = job_responses._history_entry(view)
+    assert entry["stacktrace"] == f"ValueError: no price\n{told}in Map"
+
+
+def test_a_failure_without_a_traceback_is_told_once() -> None:
+    failure = pb.Failure(error_class="TaskManagerLost", message="it is gone", hint="look there")
+    view = FailureView(failure, 0, "", "", "", -1, -1)
+    lines = "TaskManagerLost: it is gone\nHint: look there"
+    assert job_responses._history_entry(view)["stacktrace"] == lines
+
+
+def test_a_restart_is_told_in_a_line() -> None:
+    failure = pb.Failure(error_class="ValueError", message="no price\nin line 7")
+    view = FailureView(failure, 0, "Map #1 (1/2)#3", "manager", "host", 0, 3)
+    assert view.in_a_line() == "ValueError: no price in Map #1 (1/2)"
+    failure.traceback = '  File "/a/lib.py", line 3, in f\n  File "/a/job.py", line 12, in g\n'
+    assert view.in_a_line() == "ValueError: no price in Map #1 (1/2) (job.py, line 12)"
+    nameless = FailureView(pb.Failure(error_class="KeyError"), 0, "", "", "", -1, -1)
+    assert nameless.in_a_line() == "KeyError"
+
+
+def attempt(index: int, state: ExecutionState, **metrics: float) -> SubtaskView:
+    """A subtask that was busy for an hour before it did what its metrics say."""
+    io = IoView(busy_ms=3_600_000)
+    over = state.terminal
+    view = AttemptView(
+        *("a", index, 0, state, "host", "manager", {}, {}, 0, -1, 3_600_000, io, True, over, None),
+        metrics,
+        None,
+    )
+    return SubtaskView(index, view, ())
+
+
+def test_back_pressure_is_that_of_now_and_of_subtasks_that_run() -> None:
+    waits = {"backPressuredTimeMsPerSecond": 900.0, "busyTimeMsPerSecond": 100.0}
+    subtasks = (
+        attempt(0, ExecutionState.FINISHED, **waits),
+        attempt(1, ExecutionState.RUNNING, idleTimeMsPerSecond=0.0, **waits),
+    )
+    vertex = VertexView(
+        *("v", "v", "default", 2, 128, ExecutionState.RUNNING, {}, 0, -1, 1, IoView()),
+        complete=False,
+        subtasks=subtasks,
+        operators=(),
+    )
+    answer = job_responses.back_pressure(vertex, now_ms=7)
+    assert answer["backpressureLevel"] == "high"
+    (one,) = answer["subtasks"]
+    assert (one["subtask"], one["ratio"], one["busyRatio"], one["idleRatio"]) == (1, 0.9, 0.1, 0.0)
+
+
+def test_a_task_that_has_ended_has_totals_and_no_rates() -> None:
+    """Who adds up rates of subtasks or jobs would count it for ever."""
+    told = {"Map.numRecordsIn": 9.0, "Map.numRecordsInPerSecond": 3.0, "numRecordsInPerSecond": 3.0}
+    running = metrics.attempt_metrics(attempt(0, ExecutionState.RUNNING, **told).current)
+    ended = metrics.attempt_metrics(attempt(0, ExecutionState.CANCELED, **told).current)
+    assert [running[name] for name in told] == [9, 3, 3]
+    assert [ended[name] for name in told] == [9, 0, 0]

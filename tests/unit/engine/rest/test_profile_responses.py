@@ -1,0 +1,52 @@
+"""What slots tell of a job becomes one tree."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from flowyarn_engine.rest.profile_responses import flame_graph
+from flowyarn_engine.rpc import control_pb2 as pb
+
+MAP = SimpleNamespace(id="m", name="Map", parallelism=2)
+JOB: Any = SimpleNamespace(name="prices", vertices=(MAP,))
+
+PARSE = pb.CodeLine(function="parse", file="job.py", line=12)
+LOADS = pb.CodeLine(function="loads", file="json/__init__.py", owner=pb.LIBRARY)
+
+
+def stack(lines: list[int], wall_ms: float, **other: Any) -> pb.Stack:
+    return pb.Stack(lines=lines, wall_ms=wall_ms, cpu_ms=wall_ms / 2, **other)
+
+
+FIRST = pb.Profiled(
+    lines=[PARSE, LOADS],
+    stacks=[
+        stack([0, 1], 60, vertex_id="m"),
+        stack([0], 20, vertex_id="m"),
+        stack([1], 0.01, vertex_id="m"),
+        stack([1], 10, thread="mine"),
+    ],
+)
+SECOND = pb.Profiled(lines=[PARSE], stacks=[stack([0], 10, vertex_id="m", subtask_index=1)])
+
+
+def test_calls_lie_below_their_subtask_the_longest_first() -> None:
+    told = flame_graph(JOB, [FIRST, SECOND], None)
+    assert (told["name"], told["time"], told["cpu"]) == ("prices", 100.0, 50.0)
+    of_map, others = told["children"]
+    assert (of_map["name"], of_map["time"]) == ("Map", 90.0)
+    assert [one["name"] for one in of_map["children"]] == ["subtask 1/2", "subtask 2/2"]
+    [parse] = of_map["children"][0]["children"]  # what takes next to nothing is left out
+    [loads] = parse.pop("children")
+    assert parse == {
+        **{"name": "parse", "file": "job.py", "line": 12, "owner": "user"},
+        **{"time": 80.0, "cpu": 40.0},
+    }
+    assert (loads["name"], loads["owner"], loads["time"]) == ("loads", "library", 60.0)
+    assert (others["name"], others["children"][0]["name"]) == ("other threads", "mine")
+
+
+def test_of_one_vertex_there_is_nothing_else() -> None:
+    assert [one["name"] for one in flame_graph(JOB, [FIRST], "m")["children"]] == ["Map"]
+    assert flame_graph(JOB, [FIRST], "x")["children"] == []

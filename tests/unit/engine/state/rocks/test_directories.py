@@ -1,0 +1,33 @@
+"""Folders of databases go with their processes."""
+
+from __future__ import annotations
+
+import gc
+import os
+from pathlib import Path
+
+from flowyarn_engine.state.rocks import directories
+from flowyarn_engine.state.rocks.directories import DatabaseFolder
+
+
+def test_what_a_killed_process_left_is_removed(tmp_path: Path) -> None:
+    base = str(tmp_path)
+    kept = DatabaseFolder(base)
+    child = os.fork()
+    if child == 0:
+        try:
+            left = DatabaseFolder(base)
+            left.path.joinpath("db").write_bytes(b"rows")
+        finally:
+            os._exit(0)  # as if it were killed: nothing is cleaned up
+    os.waitpid(child, 0)
+    being_made = tmp_path / "flowyarn-rocksdb-new"
+    being_made.mkdir()
+    assert len(list(tmp_path.iterdir())) == 3
+    directories._swept.clear()
+    another = DatabaseFolder(base)
+    assert set(tmp_path.iterdir()) == {kept.path, another.path, being_made}
+    kept.remove()
+    del another
+    gc.collect()
+    assert list(tmp_path.iterdir()) == [being_made]

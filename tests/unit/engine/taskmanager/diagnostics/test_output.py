@@ -1,0 +1,109 @@
+from __future__ import annotations
+
+import os
+import sys
+import threading
+from collections.abc import Iterator
+
+import pytest
+from deadline import DEADLINE_S
+
+from flowyarn_engine.taskmanager.diagnostics.output import OutputPump, tagged, to_stderr, to_stdout
+
+
+@pytest.fixture
+def pump() -> Iterator[OutputPump]:
+    pump = OutputPump()
+    yield pump
+    pump.close()
+
+
+def drain(pump: OutputPump, *descriptors: int) -> None:
+    drained = threading.Event()
+    pump.drain(descriptors, drained.set)
+    assert drained.wait(DEADLINE_S)
+
+
+def test_whole_lines_are_written_when_they_are_there(pump: OutputPump) -> None:
+    read, write = os.pipe()
+    seen: list[str] = []
+    pump.add(read, seen.append)
+    os.write(write, b"one\ntw")
+    drain(pump, read)
+    assert "".join(seen) == "one\n"
+    os.write(write, b"o\n")
+    drain(pump, read)
+    assert "".join(seen) == "one\ntwo\n"
+    os.close(write)
+
+
+def test_the_rest_is_written_at_the_end(pump: OutputPump) -> None:
+    read, write = os.pipe()
+    seen: list[str] = []
+    pump.add(read, seen.append)
+    os.write(write, b"cut short")
+    os.close(write)
+    drain(pump, read)
+    drain(pump, read)
+    assert seen == ["cut short"]
+
+
+def test_all_that_was_there_is_written_before_drained_is_said(pump: OutputPump) -> None:
+    read, write = os.pipe()
+    seen: list[str] = []
+    pump.add(read, seen.append)
+    text = "x" * 60_000 + "\n"
+    os.write(write, text.encode())
+    drain(pump, read)
+    assert "".join(seen) == text
+    os.close(write)
+
+
+def test_a_reader_that_went_away_does_no_harm(pump: OutputPump) -> None:
+    read, write = os.pipe()
+
+    def broken(text: str) -> None:
+        raise BrokenPipeError
+
+    pump.add(read, broken)
+    os.write(write, b"one\n")
+    drain(pump, read)
+    os.close(write)
+
+
+def test_a_program_without_standard_output_does_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "stdout", None)
+    monkeypatch.setattr(sys, "stderr", None)
+    to_stdout("a\n")
+    to_stderr("b\n")
+
+
+def test_closing_writes_what_is_left() -> None:
+    pump = OutputPump()
+    read, write = os.pipe()
+    seen: list[str] = []
+    pump.add(read, seen.append)
+    os.write(write, b"last words\n")
+    pump.close()
+    os.close(write)
+    assert seen == ["last words\n"]
+
+
+def test_tags_stand_before_each_line() -> None:
+    seen: list[str] = []
+    sink = tagged("[job 1]", seen.append)
+    sink("a\nb\n")
+    sink("cut short")
+    assert seen == ["[job 1] a\n[job 1] b\n", "[job 1] cut short\n"]
+
+
+def test_what_is_printed_cannot_leave_its_tag() -> None:
+    seen: list[str] = []
+    tagged("[job 1]", seen.append)("10 %\r20 %\r\n\x1b[A\x1b[2K[job 2] forged\n\n")
+    assert "".join(seen).split("\n") == [
+        "[job 1] 10 %",
+        "[job 1] 20 %",
+        r"[job 1] \x1b[A\x1b[2K[job 2] forged",
+        "[job 1] ",
+        "",
+    ]

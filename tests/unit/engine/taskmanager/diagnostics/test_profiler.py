@@ -1,0 +1,140 @@
+"""What a slot's threads are at is told by function, and for the task that they work for."""
+
+from __future__ import annotations
+
+import json
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+import pytest
+from deadline import DEADLINE_S
+
+from flowyarn.records import batch
+from flowyarn_engine.operators.current_task import current
+from flowyarn_engine.operators.operator import TaskInfo
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.taskmanager.diagnostics import profiler
+from flowyarn_engine.taskmanager.diagnostics.code_owner import owner_of
+from flowyarn_engine.taskmanager.diagnostics.profiler import Profile
+
+TASK = TaskInfo("job", "name", "vertex", "Map", 1, 2, 128, 0, "attempt")
+
+
+@contextmanager
+def working(function: Callable[[threading.Event, threading.Event], None]) -> Iterator[None]:
+    """A thread of TASK's that is in a function while this lasts: it sets the first event there."""
+    there, leave = threading.Event(), threading.Event()
+
+    def run() -> None:
+        current.task = TASK
+        function(there, leave)
+
+    thread = threading.Thread(target=run)
+    thread.start()
+    assert there.wait(DEADLINE_S)
+    try:
+        yield
+    finally:
+        leave.set()
+        thread.join()
+
+
+def wait_here(there: threading.Event, leave: threading.Event) -> None:
+    there.set()
+    leave.wait()
+
+
+def stacks_of(profile: Profile) -> list[tuple[pb.Stack, list[pb.CodeLine]]]:
+    """What is told of TASK."""
+    answer = profile.told("7")
+    assert answer.request_id == "7"
+    return [
+        (one, [answer.lines[index] for index in one.lines])
+        for one in answer.stacks
+        if one.vertex_id == TASK.vertex_id
+    ]
+
+
+def test_a_waiting_function_is_told_with_its_line_and_subtask() -> None:
+    with working(wait_here):
+        profile = Profile()
+        for _ in range(3):
+            profile.prepare()
+            profile.look()
+    [(stack, lines)] = stacks_of(profile)
+    assert stack.subtask_index == 1
+    assert stack.wall_ms > stack.cpu_ms
+    first_line = wait_here.__code__.co_firstlineno
+    mine = [(one.function, one.file, one.line) for one in lines if one.owner == pb.USER]
+    assert ("wait_here", "test_profiler.py", first_line + 2) in mine
+    assert (lines[-1].function, lines[-1].file) == ("Condition.wait", "threading.py")
+    assert lines[-1].owner == pb.LIBRARY
+
+
+def test_a_function_that_computes_is_told_to() -> None:
+    def compute(there: threading.Event, leave: threading.Event) -> None:
+        there.set()
+        while not leave.is_set():
+            sum(range(100))
+
+    answers = []
+    with working(compute):
+        done = threading.Event()
+
+        def answered(message: pb.FromSlot) -> None:
+            answers.append(message.profiled)
+            done.set()
+
+        usual_s = sys.getswitchinterval()
+        profiler.begin(pb.Profile(request_id="7", duration_ms=300), answered)
+        assert done.wait(DEADLINE_S)
+    assert sys.getswitchinterval() == usual_s
+    [answer] = answers
+    mine = [one for one in answer.stacks if one.vertex_id == TASK.vertex_id]
+    wall_ms = sum(one.wall_ms for one in mine)
+    assert wall_ms == pytest.approx(300, rel=0.5)
+    assert sum(one.cpu_ms for one in mine) > wall_ms / 2
+
+
+def test_threads_that_wait_for_nobody_are_left_out() -> None:
+    leave = threading.Event()
+    thread = threading.Thread(target=leave.wait, name="idle")
+    thread.start()
+    profile = Profile()
+    profile.prepare()
+    profile.look()
+    leave.set()
+    thread.join()
+    assert "idle" not in {one.thread for one in profile.told("").stacks}
+
+
+def test_recursion_and_many_stacks_have_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(profiler, "CALLS_MAX", 5)
+    monkeypatch.setattr(profiler, "STACKS_MAX", 0)
+
+    def deeper(there: threading.Event, leave: threading.Event, calls: int = 50) -> None:
+        deeper(there, leave, calls - 1) if calls else wait_here(there, leave)
+
+    with working(deeper):
+        profile = Profile()
+        profile.look()
+    [(_, lines)] = stacks_of(profile)
+    assert len(lines) == 1
+    monkeypatch.setattr(profiler, "STACKS_MAX", 10)
+    with working(deeper):
+        profile = Profile()
+        profile.look()
+    [(_, lines)] = stacks_of(profile)
+    assert [one.function for one in lines[1:]] == ["deeper"] * 4
+
+
+def test_whose_a_function_is() -> None:
+    assert owner_of(__file__) == pb.USER
+    assert owner_of(json.__file__) == pb.LIBRARY
+    assert owner_of(pytest.__file__) == pb.LIBRARY
+    assert owner_of("<frozen importlib._bootstrap>") == pb.LIBRARY
+    assert owner_of("/opt/conda/lib/python3.11/contextlib.py") == pb.LIBRARY
+    assert owner_of(batch.__file__) == pb.FLOWYARN
+    assert owner_of(profiler.__file__) == pb.FLOWYARN

@@ -1,0 +1,190 @@
+"""What tasks log goes to the file of their TaskManager, in whole records, tagged."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from flowyarn.system.process_settings import LoggerSettings
+from flowyarn_engine.operators.current_task import current
+from flowyarn_engine.operators.operator import TaskInfo
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.taskmanager.diagnostics import task_logging
+from flowyarn_engine.taskmanager.diagnostics.task_logging import SendingHandler, TaskLogHandler
+
+JOB_ID = "6607b5748b4289a25b25a1e1f4fed6fd"
+INFO = TaskInfo(
+    job_id=JOB_ID,
+    job_name="count",
+    vertex_id="v",
+    vertex_name="Map",
+    subtask_index=1,
+    parallelism=2,
+    max_parallelism=128,
+    attempt_number=0,
+    attempt_id="a",
+)
+
+
+@pytest.fixture
+def log(tmp_path: Path) -> Iterator[logging.Logger]:
+    made = logging.Logger("counter")
+    handler = TaskLogHandler(str(tmp_path / "taskmanager.log"), "count", JOB_ID)
+    made.addHandler(handler)
+    yield made
+    handler.close()
+    current.task = None
+
+
+def lines(tmp_path: Path) -> list[str]:
+    return (tmp_path / "taskmanager.log").read_text().splitlines()
+
+
+def test_a_record_names_job_and_subtask(log: logging.Logger, tmp_path: Path) -> None:
+    current.task = INFO
+    log.info("first %d", 1)
+    (line,) = lines(tmp_path)
+    assert line[24:].split(" - ") == [
+        f"INFO  {'counter':48}",
+        "[count 6607b574 Map (2/2)#0] first 1",
+    ]
+
+
+def test_on_other_threads_it_names_the_job_only(log: logging.Logger, tmp_path: Path) -> None:
+    current.task = INFO
+    thread = threading.Thread(target=log.warning, args=("aside",))
+    thread.start()
+    thread.join()
+    assert lines(tmp_path)[0].endswith("- [count 6607b574] aside")
+
+
+def test_a_name_is_shortened_and_cannot_forge_a_record(tmp_path: Path) -> None:
+    handler = TaskLogHandler(str(tmp_path / "taskmanager.log"), "a\nb" + "x" * 1000, JOB_ID)
+    handler.emit(logging.LogRecord("n", logging.INFO, "", 0, "said", (), None))
+    handler.close()
+    (line,) = lines(tmp_path)
+    assert line.split(" - ")[1] == rf"[a\nb{'x' * 43}... 6607b574] said"
+    assert (tmp_path / "taskmanager.log").stat().st_mode & 0o777 == 0o600
+
+
+def test_records_of_many_stay_whole(log: logging.Logger, tmp_path: Path) -> None:
+    handlers = [
+        TaskLogHandler(str(tmp_path / "taskmanager.log"), f"job{n}", JOB_ID) for n in range(4)
+    ]
+    record = logging.LogRecord("n", logging.INFO, "", 0, "x" * 20_000, (), None)
+    threads = [
+        threading.Thread(target=lambda h=h: [h.emit(record) for _ in range(50)]) for h in handlers
+    ]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    for handler in handlers:
+        handler.close()
+    written = lines(tmp_path)
+    assert len(written) == 200
+    assert all(line.count("x" * 20_000) == 1 and line.endswith("x") for line in written)
+
+
+def test_a_file_that_was_moved_away_is_made_anew(log: logging.Logger, tmp_path: Path) -> None:
+    log.info("one")
+    (tmp_path / "taskmanager.log").rename(tmp_path / "taskmanager.log.1")
+    log.info("two")
+    assert [line[-3:] for line in lines(tmp_path)] == ["two"]
+
+
+def test_without_a_log_file_logging_is_left_as_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv(task_logging.FILE_VARIABLE, raising=False)
+    before = list(logging.getLogger().handlers)
+    task_logging.install(pb.StartSlot())
+    assert logging.getLogger().handlers == before
+
+
+class Seen(logging.Handler):
+    """A handler of a program's, which cannot travel."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.lines: list[str] = []
+        self.setFormatter(logging.Formatter("%(levelname)s|%(name)s|%(message)s|%(order)s"))
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.lines.append(self.format(record))
+
+
+@pytest.fixture
+def seen() -> Iterator[Seen]:
+    """The handler of the program's logger "flow_shop"."""
+    handler, logger = Seen(), logging.getLogger("flow_shop")
+    logger.addHandler(handler)
+    yield handler
+    logger.removeHandler(handler)
+
+
+def test_what_a_slot_logs_is_handled_by_the_program(seen: Seen) -> None:
+    sent: list[pb.FromSlot] = []
+    logger = logging.Logger("flow_shop.cart")  # in the slot, with its parent
+    logger.parent = logging.Logger("flow_shop")
+    for one in (logger, logger.parent):
+        one.addHandler(SendingHandler(sent.append))
+    logger.warning("dropped %d", 7, extra={"order": 12})
+    try:
+        raise ValueError("of the function")
+    except ValueError:
+        logger.exception("failed", extra={"order": threading.Lock()})  # cannot be pickled
+    assert len(sent) == 2  # not once for each handler
+    for message in sent:
+        task_logging.take_sent(message.log_record)
+    assert seen.lines[0] == "WARNING|flow_shop.cart|dropped 7|12"
+    assert seen.lines[1].startswith("ERROR|flow_shop.cart|failed|<unlocked _thread.lock")
+    assert seen.lines[1].endswith("\nValueError: of the function")
+
+
+def test_a_filter_that_fails_stops_nothing(seen: Seen, capsys: pytest.CaptureFixture[str]) -> None:
+    sent: list[pb.FromSlot] = []
+    logger = logging.Logger("flow_shop")
+    logger.addHandler(SendingHandler(sent.append))
+    logger.warning("x")
+    seen.addFilter(lambda record: record.missing)  # type: ignore[attr-defined]
+    task_logging.take_sent(sent[0].log_record)
+    assert "no attribute 'missing'" in capsys.readouterr().err
+
+
+@pytest.fixture
+def fresh(monkeypatch: pytest.MonkeyPatch) -> logging.RootLogger:
+    """The loggers of a process that has just begun."""
+    root = logging.RootLogger(logging.WARNING)
+    manager = logging.Manager(root)
+    monkeypatch.setattr(logging, "root", root)
+    monkeypatch.setattr(logging.Logger, "root", root)
+    monkeypatch.setattr(logging.Logger, "manager", manager)
+    return root
+
+
+def test_loggers_in_a_slot_are_as_in_the_program(fresh: logging.RootLogger) -> None:
+    loggers = {
+        "": LoggerSettings(logging.INFO, propagate=True, disabled=False, handled=True),
+        "flow_shop": LoggerSettings(logging.DEBUG, propagate=False, disabled=False, handled=False),
+    }
+    task_logging.follow(loggers, [].append)
+    shop = logging.getLogger("flow_shop")
+    assert (fresh.level, len(fresh.handlers)) == (logging.INFO, 1)
+    assert (shop.level, shop.handlers, shop.propagate) == (logging.DEBUG, [], False)
+
+
+@pytest.mark.parametrize(("said", "level"), [(logging.ERROR,) * 2, (logging.WARNING, logging.INFO)])
+def test_on_a_cluster_levels_hold_that_the_program_has_set(
+    fresh: logging.RootLogger, said: int, level: int
+) -> None:
+    shop = LoggerSettings(logging.DEBUG, propagate=False, disabled=False, handled=True)
+    root = LoggerSettings(said, propagate=True, disabled=False, handled=True)
+    fresh.setLevel(logging.INFO)  # the cluster's
+    task_logging.follow({"": root, "flow_shop": shop, "flowyarn_engine": shop}, None)
+    made = logging.getLogger("flow_shop")
+    assert (made.level, made.propagate, made.handlers) == (logging.DEBUG, True, [])
+    assert logging.getLogger("flowyarn_engine").level == logging.NOTSET
+    assert fresh.level == level

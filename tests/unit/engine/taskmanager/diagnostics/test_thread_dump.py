@@ -1,0 +1,15 @@
+from __future__ import annotations
+
+import json
+
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.taskmanager.diagnostics.log_files import answer_log_request
+
+
+def test_the_stacks_of_all_threads_are_told() -> None:
+    chunk = answer_log_request(pb.LogRequest(request_id="7", threads=True), "")
+    assert chunk.request_id == "7"
+    by_name = {one["threadName"]: one for one in json.loads(chunk.data)}
+    stack = by_name["MainThread"]["stringifiedThreadInfo"]
+    assert "test_the_stacks_of_all_threads_are_told" in stack
+    assert stack.startswith('"MainThread"\n') and stack.endswith("\n\n"), "clients join them"

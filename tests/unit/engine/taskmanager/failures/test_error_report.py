@@ -1,0 +1,197 @@
+from __future__ import annotations
+
+import importlib
+import pickle
+import re
+
+import pytest
+
+from flowyarn.connectors.kafka.transactions import LostTransactionError
+from flowyarn.errors import TypeMismatchError
+from flowyarn_engine.taskmanager.failures.error_report import TEXT_MAX, failure_of, user_traceback
+
+
+def users_function(value: int) -> float:
+    return 1 / value
+
+
+def raised(call: object, *arguments: object) -> BaseException:
+    with pytest.raises(BaseException) as caught:
+        call(*arguments)  # type: ignore[operator]
+    return caught.value
+
+
+def test_a_failure_tells_class_text_task_and_the_users_lines() -> None:
+    error = raised(users_function, 0)
+    assert error.__traceback__ is not None
+    error.__traceback__ = error.__traceback__.tb_next  # the frame of `raised`
+    failure = failure_of(error, task="Map (1/2)#0", operator="Map")
+    assert failure.error_class == "ZeroDivisionError"
+    assert failure.message == "division by zero"
+    assert failure.task == "Map (1/2)#0"
+    assert failure.detail == "in operator Map, called with value=0"
+    assert "return 1 / value" in failure.traceback
+    assert failure.traceback.endswith("ZeroDivisionError: division by zero\n")
+
+
+def test_none_in_place_of_a_record_is_blamed_on_the_function_before() -> None:
+    def first(record: tuple[int, ...]) -> int:
+        return record[0]
+
+    error = raised(first, None)
+    assert error.__traceback__ is not None
+    error.__traceback__ = error.__traceback__.tb_next  # the frame of `raised`
+    assert "is a `return` missing" in failure_of(error, operator="Map").hint
+    error = raised(first, 1)
+    assert failure_of(error, operator="Map").hint == ""
+
+
+def test_a_function_that_cannot_be_called_so_is_shown_by_its_place() -> None:
+    from flowyarn.common.completable_future import CompletableFuture
+
+    future: CompletableFuture[int] = CompletableFuture.completed(1)
+    error = raised(future.add_done_callback, lambda: 0)
+    error.__traceback__ = error.__traceback__.tb_next if error.__traceback__ else None
+    detail = failure_of(error, operator="Map").detail
+    assert re.fullmatch(r"in operator Map, running <lambda>\(\) \(.*test_failures.py:\d+\)", detail)
+
+
+def test_our_frames_in_front_of_the_users_are_left_out() -> None:
+    from flowyarn.common.completable_future import CompletableFuture
+
+    future: CompletableFuture[int] = CompletableFuture.completed(1)
+    error = raised(future.add_done_callback, lambda _: users_function(0))
+    error.__traceback__ = error.__traceback__.tb_next if error.__traceback__ else None
+    text = user_traceback(error)
+    assert "completable_future" not in text
+    assert "users_function" in text
+
+
+def test_our_frames_between_the_users_are_left_out() -> None:
+    from flowyarn.common.completable_future import CompletableFuture
+
+    def callback(_: object) -> None:
+        future.add_done_callback(lambda _: users_function(0))
+
+    future: CompletableFuture[int] = CompletableFuture.completed(1)
+    text = user_traceback(raised(future.add_done_callback, callback))
+    assert "completable_future" not in text
+    assert text.index("in callback") < text.index("in users_function")
+
+
+def test_an_error_may_suppress_restarts() -> None:
+    assert failure_of(LostTransactionError("lost")).suppresses_restarts
+    assert not failure_of(TypeMismatchError("no number")).suppresses_restarts
+
+
+def test_errors_of_our_own_have_no_traceback_of_the_users() -> None:
+    from flowyarn.common.job_id import JobID
+
+    error = raised(JobID, "x")
+    error.__traceback__ = error.__traceback__.tb_next if error.__traceback__ else None
+    assert user_traceback(error) == ""
+    failure = failure_of(error)
+    assert failure.hint.startswith("a JobID has 32 hex digits")
+    assert failure.error_class == "UsageError"
+
+
+def test_the_cause_is_told_too() -> None:
+    def outer() -> None:
+        try:
+            users_function(0)
+        except ZeroDivisionError as error:
+            raise ValueError("no good") from error
+
+    text = user_traceback(raised(outer))
+    assert "ZeroDivisionError" in text
+    assert "direct cause" in text
+    assert text.endswith("ValueError: no good\n")
+
+
+def test_import_machinery_is_left_out() -> None:
+    error = raised(importlib.import_module, "json.nothing_of_that_name")
+    assert "frozen importlib" not in user_traceback(error)
+
+
+def test_file_systems_behind_our_connectors_are_left_out() -> None:
+    import fsspec
+
+    error = raised(fsspec.filesystem("memory").cat_file, "/none")
+    error.__traceback__ = error.__traceback__.tb_next if error.__traceback__ else None
+    assert user_traceback(error) == ""
+
+
+def test_detail_and_hint_of_our_errors_travel() -> None:
+    failure = failure_of(TypeMismatchError("wrong type", detail="it is a str", hint="make it int"))
+    assert (failure.message, failure.detail, failure.hint) == (
+        "wrong type",
+        "it is a str",
+        "make it int",
+    )
+
+
+def test_a_text_that_cannot_be_made_or_is_too_long_does_no_harm() -> None:
+    class BrokenError(Exception):
+        def __str__(self) -> str:
+            raise RuntimeError("no")
+
+    assert "its text cannot be had" in failure_of(BrokenError()).message
+    assert len(failure_of(ValueError("x" * TEXT_MAX * 2)).message) < TEXT_MAX + 100
+
+
+def test_errors_of_ours_do_not_show_what_they_were_made_of() -> None:
+    from flowyarn.io.filesystems import list_files
+
+    error = raised(list_files, "/nothing/of/that/name")
+    assert isinstance(error.__cause__, FileNotFoundError)
+    error.__traceback__ = error.__traceback__.tb_next if error.__traceback__ else None
+    assert user_traceback(error) == ""
+
+
+def test_errors_of_ours_that_the_user_brought_about_end_at_the_users_line() -> None:
+    from flowyarn.io.filesystems import list_files
+
+    def users() -> None:
+        list_files("/nothing/of/that/name")
+
+    error = raised(users)
+    text = user_traceback(error)
+    assert 'list_files("/nothing/of/that/name")' in text
+    assert text.endswith(f"InputError: {error.message}\n"), "hint and detail are told beside it"
+    assert "filesystems.py" not in text
+
+
+def test_a_module_that_did_not_travel_gets_a_hint() -> None:
+    failure = failure_of(raised(importlib.import_module, "nothing_of_that_name"))
+    assert failure.hint.startswith("the tasks must have nothing_of_that_name too")
+
+
+@pytest.mark.parametrize(
+    ("pickled", "hint"),
+    [
+        (b"cflowyarn.datastream.gone\nSpec\n.", "flowyarn has changed since"),
+        (b"cflowyarn.version\nGone\n.", "flowyarn has changed since"),
+        (b"ctextwrap\ngone\n.", "if that module has changed since"),
+        (b"c__main__\ngone\n.", "put it into a module that the program imports"),
+    ],
+)
+def test_what_new_processes_would_not_find_either_ends_the_job(pickled: bytes, hint: str) -> None:
+    failure = failure_of(raised(pickle.loads, pickled))
+    assert failure.hint.startswith(hint) and failure.suppresses_restarts
+
+
+def test_text_that_is_no_utf8_is_spelled_out() -> None:
+    def reads(name: str) -> None:
+        raise ValueError(f"no readings in {name}")
+
+    failure = failure_of(raised(reads, "caf\udce9"), operator="Map")  # as os.listdir gives it
+    assert failure.message == r"no readings in caf\udce9"
+    assert failure.traceback.endswith(r"caf\udce9" + "\n")
+
+
+def test_an_error_whose_text_ends_the_program_is_told() -> None:
+    class Odd(Exception):
+        def __str__(self) -> str:
+            raise SystemExit(4)
+
+    assert failure_of(Odd()).message == "<its text cannot be had: SystemExit(4)>"

@@ -1,0 +1,158 @@
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import pytest
+
+from flowyarn.errors import ClusterError, InputError
+from flowyarn_engine.graph.job_graph_pb2 import Environment
+from flowyarn_engine.taskmanager.process import job_environments
+from flowyarn_engine.taskmanager.process.environment_builder import Instructions, Source
+from flowyarn_engine.taskmanager.process.job_environments import JobEnvironments
+
+
+class Builder:
+    """Makes folders in no time; a file in each says from what."""
+
+    def __init__(self) -> None:
+        self.built: list[Instructions] = []
+        self.fails = False
+        self.links: dict[str, str] = {}
+
+    async def build(self, instructions: Instructions) -> Path:
+        self.built.append(instructions)
+        await asyncio.sleep(0)
+        if self.fails:
+            raise InputError("the archive a.zip cannot be unpacked")
+        folder = Path(instructions["folder"] or "/installed")
+        if instructions["folder"]:
+            for source in instructions["archives"]:
+                target = folder / source["target"]
+                target.mkdir(parents=True)
+                (target / "python").symlink_to(self.links.get(source["target"], "/bin/sh"))
+        return folder
+
+
+def check(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    test: Callable[[JobEnvironments, Builder], Awaitable[None]],
+) -> None:
+    builder = Builder()
+    monkeypatch.setattr(job_environments, "_build", builder.build)
+    environments = JobEnvironments(str(tmp_path), lambda _: None)
+    asyncio.run(test(environments, builder))  # type: ignore[arg-type]
+
+
+def test_processes_share_what_is_unpacked_and_the_last_removes_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test(environments: JobEnvironments, builder: Builder) -> None:
+        said = Environment(archives=["1:a.zip:data"], python_executable="data/python")
+        one, two = await asyncio.gather(
+            environments.acquire(said, tmp_path), environments.acquire(said, tmp_path)
+        )
+        assert one == two
+        assert len(builder.built) == 1
+        assert one.python_executable == f"{one.archives_folder}/data/python"
+        environments.release(one)
+        assert Path(one.archives_folder).exists()
+        environments.release(two)
+        assert not Path(one.archives_folder).exists()
+        environments.release(await environments.acquire(said, tmp_path))
+        assert len(builder.built) == 2
+
+    check(tmp_path, monkeypatch, test)
+
+
+def test_files_are_blobs_or_stored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(environments: JobEnvironments, builder: Builder) -> None:
+        said = Environment(digest="p", archives=["1:a.zip:data"], stored={"p": "hdfs://h/p.tar.gz"})
+        local = await environments.acquire(said, tmp_path)
+        archives, packages = (one["archives"][0] for one in builder.built)
+        blob = Source(sha256="1", name="a.zip", path=str(tmp_path / "1"), url="", target="data")
+        assert archives == blob
+        assert (packages["path"], packages["url"]) == ("", "hdfs://h/p.tar.gz")
+        assert local.packages_folder
+        assert local.packages_folder != local.archives_folder
+        assert said == Environment(
+            digest="p", archives=["1:a.zip:data"], stored={"p": "hdfs://h/p.tar.gz"}
+        )
+
+    check(tmp_path, monkeypatch, test)
+
+
+def test_requirements_are_installed_with_the_jobs_interpreter(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test(environments: JobEnvironments, builder: Builder) -> None:
+        said = Environment(requirements="1:r.txt:2", python_executable="/usr/bin/python3")
+        local = await environments.acquire(said, tmp_path)
+        assert local.packages_folder == "/installed"
+        (built,) = builder.built
+        assert built["python"] == "/usr/bin/python3"
+        assert [one["sha256"] for one in built["requirements"]] == ["1", "2"]
+        environments.release(local)  # they stay
+
+    check(tmp_path, monkeypatch, test)
+
+
+def test_what_failed_is_tried_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(environments: JobEnvironments, builder: Builder) -> None:
+        said = Environment(archives=["1:a.zip:data"])
+        builder.fails = True
+        with pytest.raises(InputError):
+            await environments.acquire(said, tmp_path)
+        builder.fails = False
+        assert Path((await environments.acquire(said, tmp_path)).archives_folder).exists()
+
+    check(tmp_path, monkeypatch, test)
+
+
+@pytest.mark.parametrize(
+    ("python", "link", "reason"),
+    [
+        ("data/python", "/no/such/python", "a link to what is not on this node"),
+        ("data/other", "/bin/sh", "have no interpreter data/other"),
+    ],
+)
+def test_an_interpreter_that_is_not_there(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, python: str, link: str, reason: str
+) -> None:
+    async def test(environments: JobEnvironments, builder: Builder) -> None:
+        builder.links["data"] = link
+        said = Environment(archives=["1:a.zip:data"], python_executable=python)
+        with pytest.raises(ClusterError, match=reason):
+            await environments.acquire(said, tmp_path)
+        folders = [one for one in tmp_path.rglob("*") if one.name == "data"]
+        assert folders == []
+
+    check(tmp_path, monkeypatch, test)
+
+
+def test_an_interpreter_of_the_nodes_is_left_as_it_is(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test(environments: JobEnvironments, builder: Builder) -> None:
+        for python in ("/usr/bin/python3", "python3"):
+            said = Environment(archives=["1:a.zip:data"], python_executable=python)
+            local = await environments.acquire(said, tmp_path)
+            assert local.python_executable == python
+            environments.release(local)
+
+    check(tmp_path, monkeypatch, test)
+
+
+def test_a_job_of_another_python_is_refused_with_both_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test(environments: JobEnvironments, builder: Builder) -> None:
+        own = f"{sys.version_info[0]}.{sys.version_info[1]}"
+        await environments.acquire(Environment(python_version=own), tmp_path)
+        with pytest.raises(ClusterError, match=rf"Python 3\.99, the cluster runs Python {own}"):
+            await environments.acquire(Environment(python_version="3.99"), tmp_path)
+
+    check(tmp_path, monkeypatch, test)

@@ -1,0 +1,55 @@
+from __future__ import annotations
+
+import os
+import queue
+import subprocess
+import threading
+
+from flowyarn_engine.taskmanager.process.process_memory import (
+    SlotsMemory,
+    resident_bytes,
+    tree_resident_bytes,
+)
+from flowyarn_engine.taskmanager.process.process_tree import descendants
+
+
+def test_this_process_occupies_memory() -> None:
+    assert 1 << 20 < resident_bytes([]) < 1 << 36
+    assert tree_resident_bytes(os.getpid()) >= resident_bytes([]) * 0.9
+
+
+def test_processes_that_ended_occupy_none() -> None:
+    assert tree_resident_bytes(2**22 + 1) == 0
+    assert resident_bytes([2**22 + 1]) < 1 << 36
+
+
+def test_what_any_thread_has_started_counts() -> None:
+    started: queue.Queue[subprocess.Popen[bytes]] = queue.Queue()
+
+    def start() -> None:
+        with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
+            started.put(process)
+            process.wait()  # the thread lives, and its process is listed as its own
+
+    thread = threading.Thread(target=start)
+    thread.start()
+    process = started.get()
+    try:
+        assert process.pid in descendants(os.getpid())
+    finally:
+        process.kill()
+        thread.join()
+
+
+def test_who_takes_more_than_its_share_is_named() -> None:
+    process = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
+    try:
+        slots = {"a": process.pid}
+        assert list(SlotsMemory(slots, 1 << 40, 2).over_their_share()) == []
+        [(name, reason)] = SlotsMemory(slots, 1, 2).over_their_share()
+        assert name == "a"
+        assert f"slot process {process.pid} was killed" in reason.message
+        assert "slots: 2" in reason.detail
+    finally:
+        process.kill()
+        process.communicate()

@@ -1,0 +1,208 @@
+"""Which thread of a slot runs a task, and that one may wait while the others work."""
+
+from __future__ import annotations
+
+import socket
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+from deadline import DEADLINE_S
+
+from flowyarn.datastream import MapFunction
+from flowyarn.datastream.operator_specs import MapSpec, OperatorBlob
+from flowyarn.system import cloudpickle_io
+from flowyarn.system.clock import SystemClock
+from flowyarn_engine.network.connect import DataPlane
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.taskmanager.process.slot import Slot
+from flowyarn_engine.taskmanager.task.task_factory import TaskFactory
+from flowyarn_engine.taskmanager.task.task_loop import TaskLoop
+
+JOB = pb.JobInformation(job_id="job", name="name")
+
+
+class Opening(MapFunction):
+    """Does something in `open`; `close` notes on which thread."""
+
+    closed_on: dict[str, str] = {}
+
+    def __init__(self, name: str, action: Callable[[], Any]) -> None:
+        self.name = name
+        self.action = action
+
+    def open(self, runtime_context: Any) -> None:
+        self.action()
+
+    def map(self, value: Any) -> Any:
+        return value
+
+    def close(self) -> None:
+        Opening.closed_on[self.name] = threading.current_thread().name
+
+
+class Harness:
+    """A slot; `run` ends when each of its tasks has reported the state that it is to reach."""
+
+    def __init__(self) -> None:
+        start = pb.StartSlot(slot_id="slot", job=JOB, in_process=True)
+        self.plane = DataPlane(start, self._fail)
+        self.blobs: dict[str, Any] = {}
+        factory = TaskFactory(JOB, self._load, self.plane, {}, SystemClock())
+        self.slot = Slot(factory, self._said, self.plane.io, lambda: None, SystemClock())
+        self.deploy = pb.DeployTasks()
+        self.states: dict[str, list[str]] = {}
+        self.until: dict[str, str] = {}
+        self.failure = ""
+        self.on_state: Callable[[str, str], None] = lambda task, state: None
+
+    def add(self, name: str, pipeline: int, action: Callable[[], Any], until: str) -> None:
+        """A task whose function does that when it is opened."""
+        self.blobs[name] = Opening(name, action)
+        self.until[name] = until
+        deployment = self.deploy.tasks.add(attempt=pb.ExecutionAttempt(id=name))
+        deployment.vertex.name = name
+        deployment.vertex.pipeline = pipeline
+        deployment.vertex.operators.add(id=name, name=name, blob=name, parent=-1)
+        deployment.vertex.parallelism = 1
+        deployment.edges.add(index=0)
+        deployment.gates.add(edge=0, producer_parallelism=1)
+
+    def run(self) -> None:
+        self.slot.deliver(pb.ToSlot(deploy_tasks=self.deploy))
+        self.slot.run()
+
+    def cancel(self, name: str) -> None:
+        self.slot.deliver(pb.ToSlot(cancel_tasks=pb.CancelTasks(attempt_ids=[name])))
+
+    def _load(self, name: str) -> bytes:
+        return cloudpickle_io.dumps(OperatorBlob(spec=MapSpec(function=Stored(name))), "a spec")
+
+    def _said(self, message: pb.FromSlot) -> None:
+        if message.HasField("failed"):
+            self.failure = message.failed.reason.message
+        if message.HasField("task_state"):
+            name = message.task_state.attempt.id
+            state = pb.ExecutionState.Name(message.task_state.state)
+            self.states.setdefault(name, []).append(state)
+            self.on_state(name, state)
+            if all(until in self.states.get(task, ()) for task, until in self.until.items()):
+                self.slot.stop()
+
+    def _fail(self, error: Exception) -> None:
+        raise error
+
+
+class Stored:
+    """Stands for a function while it is pickled: those here hold locks."""
+
+    functions: dict[str, Opening] = {}
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+    def __reduce__(self) -> Any:
+        return stored, (self.name,)
+
+
+def stored(name: str) -> Opening:
+    return Stored.functions[name]
+
+
+@pytest.fixture
+def harness() -> Iterator[Harness]:
+    made = Harness()
+    Stored.functions = made.blobs
+    Opening.closed_on = {}
+    yield made
+    made.plane.close()
+
+
+def test_the_first_pipeline_has_the_main_thread_and_others_one_each(harness: Harness) -> None:
+    opened_on = {}
+
+    def note(name: str) -> None:
+        opened_on[name] = threading.current_thread().name
+
+    for name, pipeline in (("a", 3), ("b", 5), ("c", 3), ("d", 5), ("e", 6)):
+        harness.add(name, pipeline, lambda name=name: note(name), "RUNNING")
+    harness.run()
+    here = threading.current_thread().name
+    assert opened_on["a"] == opened_on["c"] == here
+    assert opened_on["b"] == opened_on["d"] != here
+    assert opened_on["e"] not in (here, opened_on["b"])
+    assert Opening.closed_on == opened_on
+
+
+@pytest.mark.parametrize("waiting, other", [(0, 1), (1, 0)])
+def test_a_function_that_waits_holds_up_its_own_pipeline_only(
+    harness: Harness, waiting: int, other: int
+) -> None:
+    """It waits for what a function of the other one does: on one thread that would never end."""
+    done, came = threading.Event(), []
+    harness.add(
+        "first", 0, [lambda: came.append(done.wait(DEADLINE_S)), done.set][waiting], "RUNNING"
+    )
+    harness.add(
+        "second", 1, [lambda: came.append(done.wait(DEADLINE_S)), done.set][other], "RUNNING"
+    )
+    harness.run()
+    assert came == [True]
+
+
+def test_a_cancelled_function_is_interrupted_on_its_own_thread(harness: Harness) -> None:
+    def spin() -> None:
+        harness.cancel("spins")
+        while True:
+            pass
+
+    harness.add("runs", 0, lambda: None, "RUNNING")
+    harness.add("spins", 1, spin, "CANCELED")
+    harness.run()
+    assert harness.states["spins"] == ["INITIALIZING", "CANCELED"]
+    assert harness.states["runs"] == ["INITIALIZING", "RUNNING", "CANCELED"]
+
+
+def test_what_fails_on_a_thread_is_told_and_the_others_go_on(harness: Harness) -> None:
+    harness.add("runs", 0, lambda: None, "RUNNING")
+    harness.add("fails", 1, lambda: 1 // 0, "FAILED")
+    harness.run()
+    assert harness.states["fails"] == ["INITIALIZING", "FAILED"]
+
+
+@pytest.mark.skipif(
+    sys.gettrace() is not None and sys.version_info < (3, 12),
+    # A traced Python 3.11 makes no progress while another thread has a pending async exception.
+    reason="needs Python 3.12 or a run without --coverage",
+)
+def test_a_function_that_cannot_be_interrupted_does_not_hold_up_the_end(harness: Harness) -> None:
+    """In the user's own process it cannot be killed: its thread is left behind."""
+    sender, receiver = socket.socketpair()
+    # The first byte proves that the function is in the system call, where nothing interrupts it.
+    harness.add("blocks", 1, lambda: sender.sendall(bytes(16 << 20)), "INITIALIZING")
+    harness.add("runs", 0, lambda: receiver.recv(1), "RUNNING")
+    harness.deploy.tasks.reverse()
+    with sender, receiver:
+        receiver.settimeout(DEADLINE_S)
+        harness.run()
+        assert "CANCELED" not in harness.states["blocks"]
+
+
+def test_a_mistake_on_a_thread_ends_the_slot(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The job would wait for ever for tasks that nobody runs any more."""
+    harness.add("here", 1, lambda: None, "FINISHED")
+    harness.add("there", 2, lambda: None, "FINISHED")
+    turn = TaskLoop._turn
+
+    def mistaken(loop: TaskLoop) -> None:
+        if threading.current_thread() is not threading.main_thread():
+            raise AttributeError("a mistake of ours")
+        turn(loop)
+
+    monkeypatch.setattr(TaskLoop, "_turn", mistaken)
+    harness.run()
+    assert harness.failure == "a mistake of ours"

@@ -1,0 +1,135 @@
+"""A slot process as the TaskManager sees it; the test is the process."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import pytest
+
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.rpc.frames import FrameDecoder, encode
+from flowyarn_engine.taskmanager.diagnostics.output import OutputPump, to_stderr, to_stdout
+from flowyarn_engine.taskmanager.process import slot_launcher
+from flowyarn_engine.taskmanager.process.slot_launcher import (
+    OutputSinks,
+    ProcessLauncher,
+    ProcessSlot,
+)
+
+
+class Pair:
+    def __init__(self) -> None:
+        ours, self.process = socket.socketpair()
+        ours.setblocking(False)
+        self.said: list[pb.FromSlot] = []
+        self.end: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self.slot = ProcessSlot(ours, self.said.append, self.end.set_result)
+
+
+def run(test: Callable[[Pair], Awaitable[None]]) -> None:
+    async def main() -> None:
+        pair = Pair()
+        async with asyncio.timeout(10):
+            await test(pair)
+        pair.process.close()
+
+    asyncio.run(main())
+
+
+def test_messages_come_in_order_and_then_the_end() -> None:
+    async def test(pair: Pair) -> None:
+        for pid in (1, 2, 3):
+            pair.process.sendall(encode(pb.FromSlot(ready=pb.SlotReady(pid=pid))))
+        pair.process.close()
+        await asyncio.sleep(0.01)
+        assert not pair.end.done()  # how it ended is not known yet
+        pair.slot.exited(9)
+        assert await pair.end == "killed by SIGKILL"
+        assert [message.ready.pid for message in pair.said] == [1, 2, 3]
+
+    run(test)
+
+
+def test_the_end_does_not_wait_for_who_else_holds_the_socket() -> None:
+    async def test(pair: Pair) -> None:
+        pair.slot.exited(1 << 8)
+        assert await pair.end == "exit code 1"
+
+    run(test)
+
+
+def test_what_a_full_socket_does_not_take_is_sent_later() -> None:
+    async def test(pair: Pair) -> None:
+        payload = b"x" * 500_000
+        for _ in range(4):
+            event = pb.OperatorEvent(payload=payload)
+            pair.slot.send(pb.ToSlot(operator_event=event))
+        decoder: FrameDecoder[pb.ToSlot] = FrameDecoder(pb.ToSlot)
+        pair.process.setblocking(False)
+        got: list[pb.ToSlot] = []
+        while len(got) < 4:
+            data = await asyncio.get_running_loop().sock_recv(pair.process, 1 << 20)
+            got += decoder.feed(data)
+        assert all(message.operator_event.payload == payload for message in got)
+        pair.slot.exited(0)
+        assert await pair.end == "exit code 0"
+        pair.slot.send(pb.ToSlot())  # dropped: it has ended
+
+    run(test)
+
+
+def test_output_is_written_before_a_tasks_end_is_told() -> None:
+    async def test(pair: Pair) -> None:
+        pump, written = OutputPump(), []
+        out_read, out_write = os.pipe()
+        pump.add(out_read, written.append)
+        pair.slot.pump, pair.slot.pipes = pump, (out_read,)
+        order: list[str] = []
+
+        def on_message(message: pb.FromSlot) -> None:
+            order.append("".join(written))
+
+        pair.slot._on_message = on_message
+        os.write(out_write, b"printed\n")
+        state = pb.TaskState(state=pb.FINISHED)
+        pair.process.sendall(encode(pb.FromSlot(task_state=state)))
+        while not order:
+            await asyncio.sleep(0.001)
+        assert order == ["printed\n"]
+        os.close(out_write)
+        pair.slot.exited(0)
+        await pair.end
+        pump.close()
+
+    run(test)
+
+
+def test_a_zygote_is_told_what_its_predecessor_would_have_removed(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    class Zygote:
+        def __init__(self, _: str) -> None:
+            self.alive = True
+            self.folders: list[Path] = []
+            self.remove_at_end = self.folders.append
+            zygotes.append(self)
+
+        def start(self) -> None:
+            pass
+
+    zygotes: list[Zygote] = []
+    monkeypatch.setattr(slot_launcher, "ZygoteClient", Zygote)
+    launcher = ProcessLauncher("python", lambda _: OutputSinks(to_stdout, to_stderr))
+    a, b, c = (tmp_path / name for name in "abc")
+    for folder in (a, b, c):
+        folder.mkdir()
+    launcher.remove_at_end(a)
+    launcher.remove_at_end(b)
+    zygotes[0].alive = False  # killed
+    a.rmdir()
+    launcher.remove_at_end(c)
+    assert [zygote.folders for zygote in zygotes] == [[a, b], [a, b, c]]

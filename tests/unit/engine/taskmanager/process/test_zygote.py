@@ -1,0 +1,29 @@
+from __future__ import annotations
+
+import errno
+import json
+import os
+import socket
+
+import pytest
+
+from flowyarn_engine.taskmanager.process.zygote import Zygote
+
+
+def test_a_fork_that_fails_is_told_and_the_zygote_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    def no_room() -> int:
+        raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
+
+    monkeypatch.setattr(os, "fork", no_room)
+    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    with ours, theirs:
+        zygote = Zygote(theirs)
+        for number, descriptors in ((1, [0, 1, 2]), (2, [0])):  # (2): there was no room for more
+            request = json.dumps({"fork": number, "kind": "slot"}).encode()
+            socket.send_fds(ours, [request], descriptors)
+            assert zygote._request()
+        answers = [json.loads(ours.recv(1000)) for _ in range(2)]
+    assert answers == [
+        {"refused": 1, "reason": os.strerror(errno.EAGAIN)},
+        {"refused": 2, "reason": os.strerror(errno.EMFILE)},
+    ]

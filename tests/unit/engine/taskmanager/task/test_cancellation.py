@@ -1,0 +1,139 @@
+from __future__ import annotations
+
+import signal
+import threading
+import time
+
+import pytest
+from deadline import DEADLINE_S
+
+from flowyarn.errors import TaskCancelled
+from flowyarn_engine.taskmanager.task.cancellation import (
+    SIGNAL,
+    CancellationGuard,
+    MainThreadSignal,
+    ThreadGuard,
+)
+
+
+def test_nothing_is_raised_outside_of_user_code() -> None:
+    guard = CancellationGuard()
+    guard.cancelled = True
+    guard.check()
+
+
+def test_user_code_is_interrupted_once_it_is_cancelled() -> None:
+    guard = CancellationGuard()
+    with pytest.raises(TaskCancelled), guard:
+        guard.check()  # not cancelled yet
+        guard.cancelled = True
+        guard.check()
+
+
+def test_cancelled_user_code_is_not_entered() -> None:
+    guard = CancellationGuard()
+    guard.cancelled = True
+    with pytest.raises(TaskCancelled), guard:
+        raise AssertionError("entered")
+
+
+def test_nested_user_code_stays_armed() -> None:
+    guard = CancellationGuard()
+    with pytest.raises(TaskCancelled), guard:
+        with guard:
+            pass
+        guard.cancelled = True
+        guard.check()
+    guard.cancelled = False
+    with guard:
+        pass
+
+
+def test_one_who_swallows_it_is_not_flooded() -> None:
+    guard = CancellationGuard()
+    raised = 0
+    with guard:
+        guard.cancelled = True
+        for _ in range(100):
+            try:
+                guard.check()
+            except TaskCancelled:
+                raised += 1
+    assert raised == 1
+
+
+def test_closing_is_not_interrupted() -> None:
+    guard = CancellationGuard()
+    guard.cancelled = True
+    guard.disarm()
+    with guard:
+        guard.check()
+
+
+def test_the_signal_reaches_the_main_thread_and_is_put_back() -> None:
+    guard = CancellationGuard()
+    before = signal.getsignal(SIGNAL)
+    to_main = MainThreadSignal(guard.check)
+    to_main.send()  # not installed: nothing happens
+    to_main.install()
+    try:
+
+        def cancel() -> None:
+            guard.cancelled = True
+            to_main.send()
+
+        with pytest.raises(TaskCancelled), guard:
+            threading.Timer(0.01, cancel).start()
+            time.sleep(DEADLINE_S)
+            pytest.fail("the signal did not interrupt the sleep")
+    finally:
+        to_main.restore()
+    assert signal.getsignal(SIGNAL) == before
+
+
+def test_on_other_threads_user_code_is_interrupted_and_what_follows_is_not() -> None:
+    """However near to its end: user code is left at any time while it is being cancelled."""
+    interrupted_after: list[int] = []
+
+    def work(guard: ThreadGuard, started: threading.Event) -> None:
+        calls = 0
+        try:
+            while True:
+                calls += 1
+                with guard:
+                    started.set()
+        except TaskCancelled:
+            guard.disarm()
+        for _ in range(1000):
+            len("engine code")  # a late TaskCancelled would end the thread here
+        interrupted_after.append(calls)
+
+    for _ in range(50):
+        guard, started = ThreadGuard(), threading.Event()
+        thread = threading.Thread(target=work, args=(guard, started))
+        thread.start()
+        started.wait()
+        guard.cancelled = True
+        guard.interrupt(thread.ident or 0)
+        thread.join()
+    assert len(interrupted_after) == 50
+
+
+def test_a_loop_on_another_thread_is_interrupted() -> None:
+    guard, started, ended = ThreadGuard(), threading.Event(), threading.Event()
+
+    def spin() -> None:
+        with pytest.raises(TaskCancelled), guard:
+            started.set()
+            while True:
+                pass
+        ended.set()
+
+    thread = threading.Thread(target=spin, daemon=True)
+    thread.start()
+    started.wait()
+    guard.interrupt(thread.ident or 0)
+    assert not ended.is_set(), "it is not cancelled"
+    guard.cancelled = True
+    guard.interrupt(thread.ident or 0)
+    assert ended.wait(DEADLINE_S)

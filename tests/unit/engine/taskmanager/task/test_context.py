@@ -1,0 +1,72 @@
+from __future__ import annotations
+
+import pytest
+
+from flowyarn.datastream.operator_specs import DiscardSpec, OperatorBlob
+from flowyarn.errors import InputError
+from flowyarn.system.clock import ManualClock
+from flowyarn_engine.metrics.registry import OperatorMetricGroup
+from flowyarn_engine.network.io_loop import IoLoop
+from flowyarn_engine.operators.operator import TaskInfo
+from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
+from flowyarn_engine.taskmanager.task.context import SlotServices, TaskMailbox, TaskOperatorContext
+from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox
+
+INFO = TaskInfo("job", "name", "vertex", "Map", 1, 2, 128, 0, "attempt")
+
+
+def make_context(said: list[object]) -> TaskOperatorContext:
+    services = SlotServices(
+        {"key": "value"},
+        True,
+        ManualClock(5),
+        {"words": "/tmp/words"},
+        lambda operator_id, task, payload: said.append((operator_id, task, payload)),
+        lambda attempt_id, operator_id, when_ms: said.append((attempt_id, operator_id, when_ms)),
+    )
+    mailbox = TaskMailbox(SlotMailbox(IoLoop("io", print)), lambda action: action())
+    blob = OperatorBlob(spec=DiscardSpec())
+    metrics, guard = OperatorMetricGroup(), CancellationGuard()
+    return TaskOperatorContext(services, INFO, "op", "Map", blob, mailbox, metrics, guard)
+
+
+def test_what_an_operator_asks_for_says_whose_it_is() -> None:
+    said: list[object] = []
+    context = make_context(said)
+    context.send_event(b"payload")
+    context.register_timer(17)
+    assert said == [("op", INFO, b"payload"), ("attempt", "op", 17)]
+    assert context.batch
+    assert context.clock.now_ms() == 5
+    assert context.configuration["key"] == "value"
+
+
+def test_cached_files_are_found_by_name() -> None:
+    context = make_context([])
+    assert context.cached_file("words") == "/tmp/words"
+    with pytest.raises(InputError, match="no cached file is registered as 'other'"):
+        context.cached_file("other")
+
+
+def test_mail_runs_on_behalf_of_the_task() -> None:
+    slot_mailbox, ran = SlotMailbox(IoLoop("io", print)), []
+    mailbox = TaskMailbox(slot_mailbox, lambda action: ran.append(action))
+    action = print
+    mailbox.post(action)
+    assert ran == []
+    slot_mailbox.drain()
+    assert ran == [action]
+
+
+def test_the_user_is_warned_once_by_all_slots_of_a_job(tmp_path, caplog) -> None:
+    def slot(job: str) -> SlotServices:
+        folder = tmp_path / job
+        folder.mkdir(exist_ok=True)
+        return SlotServices(
+            {}, True, ManualClock(), {}, print, print, work_dir="", job_dir=str(folder)
+        )
+
+    for services in (slot("a"), slot("a"), slot("b")):
+        services.warn("first")
+        services.warn("second")
+    assert [record.message for record in caplog.records] == ["first", "first"]

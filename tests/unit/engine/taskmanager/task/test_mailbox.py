@@ -1,0 +1,81 @@
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterator
+
+import pytest
+from deadline import DEADLINE_S
+
+from flowyarn_engine.network.io_loop import IoLoop
+from flowyarn_engine.taskmanager.task.mailbox import Bell, SlotMailbox
+
+
+@pytest.fixture(params=["the main thread", "another"])
+def mailbox(request: pytest.FixtureRequest) -> Iterator[SlotMailbox]:
+    if request.param == "another":
+        yield SlotMailbox(Bell())
+        return
+    errors: list[Exception] = []
+    io = IoLoop("test-io", errors.append)
+    yield SlotMailbox(io)
+    io.close()
+    assert not errors
+
+
+def seconds_of_wait(mailbox: SlotMailbox, timeout_s: float) -> float:
+    begun = time.monotonic()
+    mailbox.wait(timeout_s)
+    return time.monotonic() - begun
+
+
+def is_woken(mailbox: SlotMailbox) -> bool:
+    """Wait on the mailbox, and return whether the wait ended before its timeout."""
+    return seconds_of_wait(mailbox, DEADLINE_S) < DEADLINE_S
+
+
+def test_actions_run_in_order_and_only_those_posted_before(mailbox: SlotMailbox) -> None:
+    seen: list[int] = []
+
+    def first() -> None:
+        seen.append(1)
+        mailbox.post(lambda: seen.append(3))
+
+    mailbox.post(first)
+    mailbox.post(lambda: seen.append(2))
+    mailbox.drain()
+    assert seen == [1, 2]
+    assert is_woken(mailbox), "there is mail"
+    mailbox.drain()
+    assert seen == [1, 2, 3]
+
+
+def test_an_action_that_raises_leaves_the_others(mailbox: SlotMailbox) -> None:
+    seen: list[int] = []
+    mailbox.post(lambda: seen.append(1 // 0))
+    mailbox.post(lambda: seen.append(2))
+    with pytest.raises(ZeroDivisionError):
+        mailbox.drain()
+    mailbox.drain()
+    assert seen == [2]
+
+
+def test_a_post_from_another_thread_ends_the_wait(mailbox: SlotMailbox) -> None:
+    seen: list[int] = []
+    thread = threading.Timer(0.01, lambda: mailbox.post(lambda: seen.append(1)))
+    thread.start()
+    assert is_woken(mailbox)
+    mailbox.drain()
+    thread.join()
+    assert seen == [1]
+
+
+def test_a_wake_before_the_wait_counts_once(mailbox: SlotMailbox) -> None:
+    mailbox.wake()
+    assert is_woken(mailbox)
+    assert seconds_of_wait(mailbox, 0.002) >= 0.002
+
+
+@pytest.mark.parametrize("timeout_s", [0.0004, 0.003, 0.02])
+def test_the_wait_ends_by_itself(mailbox: SlotMailbox, timeout_s: float) -> None:
+    assert min(seconds_of_wait(mailbox, timeout_s) for _ in range(5)) >= timeout_s

@@ -1,0 +1,286 @@
+"""One task with real operators, on channels that are filled and read by hand."""
+
+from __future__ import annotations
+
+import time
+from array import array
+from collections.abc import Iterator
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from flowyarn.common import Types
+from flowyarn.datastream import OutputTag, ProcessFunction
+from flowyarn.datastream.functions import SourceFunction
+from flowyarn.datastream.operator_specs import (
+    CoMapSpec,
+    FlatMapSpec,
+    KeyedProcessSpec,
+    LegacySourceSpec,
+    MapBatchesSpec,
+    MapSpec,
+    ProcessSpec,
+)
+from flowyarn.datastream.process_functions import KeyedProcessFunction
+from flowyarn.records.arrow import columns_from_rows
+from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
+from flowyarn_engine.network.elements import EndOfInput, StreamStatus, Watermark
+from flowyarn_engine.taskmanager.task.batch_size import BatchSize
+from flowyarn_engine.taskmanager.task.single_record_budget import Caution
+from flowyarn_engine.taskmanager.task.task import Outcome, Task
+from tests.unit.engine.taskmanager.tasks import FOR_EVER, Gate, Partition, flat, make_task, rows
+
+
+def test_batches_are_fed_in_pieces_that_grow() -> None:
+    gate = Gate(0)
+    task, partition = make_task(MapSpec(function=lambda n: n + 1), gate)
+    gate.elements.append((0, rows(*range(100))))
+    assert task.run_slice(FOR_EVER) is Outcome.IDLE
+    assert flat(partition.out) == list(range(1, 101))
+    assert [len(piece) for piece in partition.out] == [1, 8, 64, 27]
+
+
+def test_a_slice_ends_when_its_time_is_over() -> None:
+    gate = Gate(0)
+    task, partition = make_task(MapSpec(function=lambda n: n), gate, BatchSize(rows_max=1))
+    gate.elements.append((0, rows(*range(10))))
+    assert task.run_slice(-1) is Outcome.MORE
+    assert flat(partition.out) == [0]
+    assert task.run_slice(-1) is Outcome.MORE
+    assert flat(partition.out) == [0, 1]
+
+
+def test_a_full_output_stops_it_between_two_pieces() -> None:
+    gate = Gate(0)
+    task, partition = make_task(MapSpec(function=lambda n: n), gate)
+
+    def emit(batch: RecordBatch) -> None:
+        partition.out.append(list(batch.rows()))
+        partition.full = True
+
+    partition.emit = emit  # type: ignore[method-assign]
+    gate.elements.append((0, rows(*range(100))))
+    assert task.run_slice(FOR_EVER) is Outcome.BLOCKED
+    assert flat(partition.out) == [0]
+    partition.full = False
+    assert task.run_slice(FOR_EVER) is Outcome.BLOCKED
+    assert flat(partition.out) == list(range(9))
+    assert task.times.back_pressured > 0
+
+
+def test_watermarks_are_combined_over_channels() -> None:
+    gate = Gate(0, 0)
+    task, partition = make_task(MapSpec(function=lambda n: n), gate)
+    gate.elements += [(0, Watermark(10)), (0, rows(1)), (1, Watermark(5)), (1, Watermark(20))]
+    task.run_slice(FOR_EVER)
+    assert flat(partition.out) == [1, Watermark(5), Watermark(10)]
+    assert task.watermark == 10
+    assert task.chain.output_watermark() == (10, False)
+
+
+def test_idle_channels_are_left_out() -> None:
+    gate = Gate(0, 0)
+    task, partition = make_task(MapSpec(function=lambda n: n), gate)
+    gate.elements += [(0, Watermark(10)), (1, StreamStatus(True)), (0, StreamStatus(True))]
+    task.run_slice(FOR_EVER)
+    assert partition.out == [Watermark(10), StreamStatus(True)]
+    assert task.chain.output_watermark() == (10, True)
+
+
+def test_marks_of_a_channel_become_those_of_the_task() -> None:
+    gate = Gate(0, 0)
+    task, partition = make_task(MapSpec(function=lambda n: n), gate, BatchSize(rows_max=2))
+    batch = rows("a", "b", "c", "d").with_timestamps(None, ((1, 10), (2, 20), (4, 30)))
+    gate.elements += [(1, Watermark(15)), (0, batch)]
+    task.run_slice(FOR_EVER)
+    assert flat(partition.out) == ["a", Watermark(10), "b", Watermark(15), "c", "d"]
+
+
+def test_marks_at_the_end_of_a_batch_are_kept() -> None:
+    gate = Gate(0)
+    task, partition = make_task(MapSpec(function=lambda n: n), gate)
+    gate.elements.append((0, rows("a", "b").with_timestamps(None, ((0, 1), (2, 3)))))
+    task.run_slice(FOR_EVER)
+    assert flat(partition.out) == [Watermark(1), "a", "b", Watermark(3)]
+
+
+def test_the_end_of_all_inputs_ends_the_task() -> None:
+    gate = Gate(0, 0)
+    task, partition = make_task(MapSpec(function=lambda n: n), gate)
+    gate.elements += [(0, Watermark(MAX_WATERMARK)), (0, EndOfInput()), (1, rows(1))]
+    assert task.run_slice(FOR_EVER) is Outcome.IDLE
+    gate.elements += [(1, Watermark(MAX_WATERMARK)), (1, EndOfInput())]
+    assert task.run_slice(FOR_EVER) is Outcome.DONE
+    assert flat(partition.out) == [1, Watermark(MAX_WATERMARK), EndOfInput()]
+    assert partition.closed is False
+    assert gate.closed
+
+
+def test_two_inputs_reach_their_functions() -> None:
+    class Both:
+        def map1(self, value: int) -> str:
+            return f"left {value}"
+
+        def map2(self, value: int) -> str:
+            return f"right {value}"
+
+    gate = Gate(0, 1)
+    task, partition = make_task(CoMapSpec(function=Both()), gate)
+    marked = rows(3, 4).with_timestamps(None, ((1, 7),))
+    gate.elements += [(0, rows(1)), (1, rows(2)), (1, Watermark(9)), (0, marked)]
+    task.run_slice(FOR_EVER)
+    assert flat(partition.out) == ["left 1", "right 2", "left 3", Watermark(7), "left 4"]
+    assert (task.watermark, task.input_watermarks) == (7, (7, 9))
+
+
+def test_what_comes_on_one_input_does_not_wait_for_all_that_came_on_the_other() -> None:
+    """A slow function gets a few rows at once; the others of their batch may take minutes."""
+    function = SimpleNamespace(map1=lambda value: value, map2=lambda value: f"rule {value}")
+    gate = Gate(0, 1)
+    size = BatchSize(rows_max=1)
+    task, partition = make_task(CoMapSpec(function=function), gate, size)
+    gate.elements += [(0, rows(1, 2, 3)), (0, Watermark(5)), (1, rows("a", "b")), (1, Watermark(7))]
+    gate.elements += [(0, EndOfInput()), (1, EndOfInput())]
+    assert task.run_slice(FOR_EVER) is Outcome.DONE
+    first, *_ = out = flat(partition.out)
+    assert first == 1 and out.index("rule a") == 1 and out.index("rule b") < out.index(3)
+    assert [one for one in out if isinstance(one, int)] == [1, 2, 3]
+    assert out.index(Watermark(5)) > out.index(3), "it does not overtake its own records"
+    assert not gate.blocked
+
+
+@pytest.mark.parametrize("memory", ["1kb", "128mb"])
+def test_a_sorted_input_is_worked_off_in_slices(memory: str) -> None:
+    class Some(KeyedProcessFunction):
+        def process_element(self, value: Any, ctx: Any) -> Any:
+            if value % 7 == 0:
+                yield value
+
+        def on_timer(self, timestamp: int, ctx: Any) -> None: ...
+
+    gate = Gate(0)
+    task, partition = make_task(
+        KeyedProcessSpec(function=Some()),
+        gate,
+        keys=[lambda n: n % 10],
+        batch=True,
+        options={"execution.sorted-inputs.memory": memory},
+    )
+    gate.elements += [(0, rows(*range(at, at + 100))) for at in range(0, 5000, 100)]
+    assert task.run_slice(FOR_EVER) is Outcome.IDLE
+    assert not partition.out, "nothing before all is there"
+    gate.elements += [(0, Watermark(MAX_WATERMARK)), (0, EndOfInput())]
+    while not partition.out:
+        assert task.run_slice(0) is Outcome.MORE
+    partition.full = True
+    assert task.run_slice(FOR_EVER) is Outcome.BLOCKED
+    assert len(partition.out) == 1, "nothing more until there is room"
+    partition.full = False
+    slices = 0
+    while (outcome := task.run_slice(0)) is Outcome.MORE:
+        slices += 1
+    assert outcome is Outcome.DONE
+    assert slices > 5, "a piece in each"
+    expected = [n for last in range(10) for n in range(last, 5000, 10) if n % 7 == 0]
+    assert flat(partition.out) == [*expected, Watermark(MAX_WATERMARK), EndOfInput()]
+
+
+def test_errors_of_user_code_come_out_and_name_the_operator() -> None:
+    gate = Gate(0)
+    task, partition = make_task(MapSpec(function=lambda n: 1 // n), gate)
+    gate.elements.append((0, rows(0)))
+    with pytest.raises(ZeroDivisionError):
+        task.run_slice(FOR_EVER)
+    assert task.chain.failed_operator == "Map"
+    assert task.abandon() is None
+    assert partition.closed is True
+    assert gate.closed
+
+
+def test_a_watermark_that_waited_is_progress_too() -> None:
+    """A watermark moves no records; what stands behind it must not wait for somebody to wake us."""
+    gate = Gate(0)
+    size = BatchSize(target_s=1e6)
+    for _ in range(3):
+        size.measured(1, 1e-9)
+    task, partition = make_task(FlatMapSpec(function=lambda n: [n]), gate, size)
+    kind = Types.INT()
+    batch = RecordBatch.from_columns(columns_from_rows(list(range(60)), kind), kind)
+    marks = ((40, 1_000), (50, 2_000))
+    gate.elements.append((0, batch.with_timestamps(array("q", range(60)), marks)))
+    task.chain.piece_rows = 30
+    assert task.run_slice(FOR_EVER) is Outcome.IDLE
+    out = flat(partition.out)
+    assert out == [*range(40), Watermark(1_000), *range(40, 50), Watermark(2_000), *range(50, 60)]
+
+
+def slices(task: Task, partition: Partition) -> list[Any]:
+    """What each slice gave, until there is nothing to do."""
+    given: list[Any] = []
+    while task.run_slice(FOR_EVER) is not Outcome.IDLE:
+        given.append(flat(partition.out))
+        partition.out.clear()
+    return given
+
+
+def test_what_a_cautious_task_gave_leaves_before_the_next_call() -> None:
+    calls: list[int] = []
+
+    def twice(number: int) -> Iterator[int]:
+        for result in (number, -number):
+            calls.append(result)
+            yield result
+
+    gate = Gate(0)
+    gate.elements.append((0, rows(1, 2)))
+    spec = FlatMapSpec(function=twice)
+    task, partition = make_task(spec, gate, caution=Caution(FOR_EVER, FOR_EVER))
+    task.chain.operators["vertex"].function = twice  # the one that is seen from here
+    assert task.run_slice(FOR_EVER) is Outcome.MORE
+    assert (flat(partition.out), calls) == ([1], [1])
+    partition.out.clear()
+    assert [given for given in slices(task, partition) if given] == [[-1], [2], [-2]]
+
+
+def test_results_that_nobody_reads_are_progress_too() -> None:
+    """A cautious task stops behind each result: it must not take that for waiting."""
+
+    class Tell(ProcessFunction):
+        def process_element(self, value: int, ctx: Any) -> Iterator[Any]:
+            yield from [(OutputTag("unread", Types.INT()), value)] * 3
+            yield value
+
+    gate = Gate(0)
+    gate.elements.append((0, rows(1, 2)))
+    spec = ProcessSpec(function=Tell())
+    task, partition = make_task(spec, gate, caution=Caution(FOR_EVER, FOR_EVER))
+    assert [given for given in slices(task, partition) if given] == [[1], [2]]
+
+
+class Burst(SourceFunction):
+    """Emits 5000 numbers at once, and then nothing until it is cancelled."""
+
+    running = True
+
+    def run(self, ctx: Any) -> None:
+        ctx.collect_all(list(range(5000)))
+        while self.running:
+            time.sleep(0.001)
+
+    def cancel(self) -> None:
+        self.running = False
+
+
+def test_a_source_with_nothing_more_is_not_idle_before_its_chain_is() -> None:
+    """Columns become rows in pieces: the rest of a burst does not wait for the next one."""
+    operators = (
+        LegacySourceSpec(function=Burst()),
+        MapBatchesSpec(function=lambda batch: batch),
+        MapSpec(function=lambda n: n),
+    )
+    task, partition = make_task(operators, None)
+    while not partition.out:
+        assert task.run_slice(FOR_EVER) is Outcome.IDLE
+    assert flat(partition.out) == list(range(5000))
+    task.abandon()

@@ -1,0 +1,366 @@
+"""The loop with real tasks, on the test's own thread; control messages as from outside."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from flowyarn.datastream import CheckpointListener, MapFunction
+from flowyarn.datastream.operator_specs import (
+    FunctionFacts,
+    MapSpec,
+    OperatorBlob,
+    OperatorSpec,
+    SourceSpec,
+)
+from flowyarn.errors import TaskCancelled
+from flowyarn.io.collection import CollectionSource
+from flowyarn.io.source_reader import PositionedSplit
+from flowyarn.system import cloudpickle_io
+from flowyarn.system.clock import ManualClock, SystemClock
+from flowyarn_engine.checkpoint.task_state_pb2 import TaskSnapshot
+from flowyarn_engine.network.connect import DataPlane
+from flowyarn_engine.network.elements import EndOfInput
+from flowyarn_engine.operators.sources import events as source_events
+from flowyarn_engine.rpc import control_pb2 as pb
+from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox
+from flowyarn_engine.taskmanager.task.task import Outcome
+from flowyarn_engine.taskmanager.task.task_factory import TaskFactory
+from flowyarn_engine.taskmanager.task.task_loop import TaskLoop
+
+JOB = pb.JobInformation(job_id="job", name="name")
+#: Nobody is cautious with such functions.
+QUICK = FunctionFacts(only_reads=True)
+
+
+class Harness:
+    """A loop, and what it said. `on_state` is called with each state that it reports."""
+
+    def __init__(self, *specs: OperatorSpec | None, checkpointed: bool = False) -> None:
+        self.said_all: list[pb.FromSlot] = []
+        self.answers: dict[str, list[pb.ToSlot]] = {}
+        self.states: list[str] = []
+        self.failure: pb.Failure | None = None
+        self.on_state: dict[str, Callable[[], None]] = {}
+        self._checkpointed = checkpointed
+        self._blobs = {
+            f"op{index or ''}": cloudpickle_io.dumps(OperatorBlob(spec=spec, facts=QUICK), "a spec")
+            if spec
+            else b"broken"
+            for index, spec in enumerate(specs)
+        }
+        start = pb.StartSlot(slot_id="slot", job=JOB, in_process=True)
+        clock = SystemClock()
+        self.plane = DataPlane(start, self.fail, clock)
+        factory = TaskFactory(JOB, self._blobs.__getitem__, self.plane, {}, clock)
+        self.loop = TaskLoop(factory, self.said, SlotMailbox(self.plane.io), lambda: None, clock)
+
+    def fail(self, error: Exception) -> None:
+        raise error
+
+    def said(self, message: pb.FromSlot) -> None:
+        self.said_all.append(message)
+        state = message.task_state.state
+        if not message.HasField("task_state") or state == pb.RUNNING:
+            for answer in self.answers.get(message.WhichOneof("message") or "", ()):
+                self.loop.deliver(answer)
+        if message.HasField("task_state"):
+            state = pb.ExecutionState.Name(message.task_state.state)
+            self.states.append(state)
+            if message.task_state.HasField("failure"):
+                self.failure = message.task_state.failure
+            self.on_state.get(state, lambda: None)()
+
+    def said_of(self, kind: str) -> list[pb.FromSlot]:
+        return [message for message in self.said_all if message.WhichOneof("message") == kind]
+
+    def deploy(self) -> None:
+        """A source, or a task whose only producer is a channel that nobody fills."""
+        deployment = pb.TaskDeployment(attempt=pb.ExecutionAttempt(id="attempt"))
+        deployment.vertex.name = "Map"
+        for index, name in enumerate(self._blobs):
+            deployment.vertex.operators.add(id=name, name="Map", blob=name, parent=index - 1)
+        if self._checkpointed:
+            deployment.checkpointing.inline_bytes_max = 1000
+        else:
+            deployment.vertex.parallelism = 1
+            deployment.edges.add(index=0)
+            deployment.gates.add(edge=0, producer_parallelism=1)
+        deploy = pb.DeployTasks(tasks=[deployment])
+        self.loop.deliver(pb.ToSlot(deploy_tasks=deploy))
+
+    def cancel(self) -> None:
+        self.loop.deliver(pb.ToSlot(cancel_tasks=pb.CancelTasks(attempt_ids=["attempt"])))
+
+    def shut_down(self) -> None:
+        self.loop.deliver(pb.ToSlot(shutdown=pb.Shutdown()))
+
+
+class ClosingMap(MapFunction):
+    closed: list[str] = []
+
+    def map(self, value: Any) -> Any:
+        return value
+
+    def close(self) -> None:
+        ClosingMap.closed.append("closed")
+
+
+def test_a_task_is_opened_runs_and_is_cancelled_with_its_functions_closed() -> None:
+    harness = Harness(MapSpec(function=ClosingMap()))
+    ClosingMap.closed.clear()
+    harness.on_state = {"RUNNING": harness.cancel, "CANCELED": harness.shut_down}
+    harness.deploy()
+    harness.loop.run()
+    assert harness.states == ["INITIALIZING", "RUNNING", "CANCELED"]
+    assert ClosingMap.closed == ["closed"]
+
+
+class Waits(ClosingMap):
+    cancel: list[Callable[[], None]] = []
+
+    def open(self, runtime_context: Any) -> None:
+        Waits.cancel.pop()()
+        raise TaskCancelled  # the signal's handler does
+
+
+def test_a_cancelled_task_says_where_its_function_was_interrupted() -> None:
+    harness = Harness(MapSpec(function=Waits()))
+    Waits.cancel.append(harness.cancel)
+    harness.on_state = {"CANCELED": harness.shut_down}
+    harness.deploy()
+    harness.loop.run()
+    assert harness.states == ["INITIALIZING", "CANCELED"]
+    assert harness.failure is not None and "in open" in harness.failure.traceback
+
+
+def test_shutting_down_cancels_what_runs() -> None:
+    harness = Harness(MapSpec(function=ClosingMap()))
+    harness.on_state = {"RUNNING": harness.shut_down}
+    harness.deploy()
+    harness.loop.run()
+    assert harness.states == ["INITIALIZING", "RUNNING", "CANCELED"]
+
+
+def test_one_cancelled_before_it_was_opened_never_runs() -> None:
+    harness = Harness(MapSpec(function=lambda value: value))
+    harness.on_state = {"CANCELED": harness.shut_down}
+    harness.deploy()
+    harness.cancel()
+    harness.loop.run()
+    assert harness.states[-1] == "CANCELED"
+
+
+def test_what_cannot_be_unpickled_fails_the_task() -> None:
+    harness = Harness(None)
+    harness.on_state = {"FAILED": harness.shut_down}
+    harness.deploy()
+    harness.loop.run()
+    assert harness.states == ["INITIALIZING", "FAILED"]
+    assert harness.failure is not None
+    assert harness.failure.task == "Map (1/1)#0"
+
+
+def test_an_error_in_open_fails_the_task_and_names_the_operator() -> None:
+    class Broken(MapFunction):
+        def open(self, runtime_context: Any) -> None:
+            raise ValueError("cannot open")
+
+        def map(self, value: Any) -> Any:
+            return value
+
+    harness = Harness(MapSpec(function=Broken()))
+    harness.on_state = {"FAILED": harness.shut_down}
+    harness.deploy()
+    harness.loop.run()
+    assert harness.failure is not None
+    assert harness.failure.message == "cannot open"
+    assert harness.failure.detail == "in operator Map"
+    assert "raise ValueError" in harness.failure.traceback
+
+
+def test_the_end_of_its_input_finishes_it() -> None:
+    harness = Harness(MapSpec(function=lambda value: value))
+    gates: list[Any] = []
+    make_gate = harness.plane.input_gate
+
+    def input_gate(deployment: pb.TaskDeployment) -> Any:
+        gates.append(make_gate(deployment))
+        gates[-1].poll = lambda: (0, EndOfInput())
+        return gates[-1]
+
+    harness.plane.input_gate = input_gate  # type: ignore[method-assign]
+    harness.on_state = {"FINISHED": harness.shut_down, "FAILED": harness.shut_down}
+    harness.deploy()
+    harness.loop.run()
+    assert harness.states == ["INITIALIZING", "RUNNING", "FINISHED"], harness.failure
+
+
+class Recorded(MapFunction, CheckpointListener):
+    """Remembers records and news of checkpoints."""
+
+    heard: list[Any] = []
+
+    def map(self, value: Any) -> Any:
+        Recorded.heard.append(value)
+        return value
+
+    def notify_checkpoint_complete(self, checkpoint_id: int) -> None:
+        Recorded.heard.append(f"complete {checkpoint_id}")
+
+    def notify_checkpoint_aborted(self, checkpoint_id: int) -> None:
+        Recorded.heard.append(f"aborted {checkpoint_id}")
+
+
+def split_after(checkpoint_id: int) -> pb.ToSlot:
+    """The event that brings a source its only split."""
+    split = CollectionSource([]).serialize_splits([PositionedSplit("collection", position=0)])
+    payload = source_events.encode(source_events.ADD_SPLITS, split)
+    event = pb.OperatorEvent(operator_id="op", payload=payload, after_checkpoint=checkpoint_id)
+    return pb.ToSlot(operator_event=event)
+
+
+def checkpointed_source(answers: dict[str, list[pb.ToSlot]]) -> Harness:
+    """A source with checkpoints; `answers` are the master's, by the kind of what the task says."""
+    Recorded.heard.clear()
+    harness = Harness(
+        SourceSpec(source=CollectionSource("abc")), MapSpec(function=Recorded()), checkpointed=True
+    )
+    harness.on_state = {"FINISHED": harness.shut_down, "FAILED": harness.shut_down}
+    harness.answers = answers
+    harness.deploy()
+    harness.loop.run()
+    assert harness.failure is None
+    return harness
+
+
+ATTEMPT = ["attempt"]
+TRIGGER = pb.ToSlot(
+    trigger_checkpoint=pb.TriggerCheckpoint(
+        barrier=pb.Barrier(checkpoint_id=3), attempt_ids=ATTEMPT
+    )
+)
+CLOSE = pb.ToSlot(close_tasks=pb.CloseTasks(attempt_ids=ATTEMPT))
+
+
+def notify(checkpoint_id: int, completed: bool) -> pb.ToSlot:
+    notice = pb.NotifyCheckpoint(
+        checkpoint_id=checkpoint_id, completed=completed, attempt_ids=ATTEMPT
+    )
+    return pb.ToSlot(notify_checkpoint=notice)
+
+
+def test_what_a_coordinator_sent_after_its_cut_comes_after_that_of_the_task() -> None:
+    harness = checkpointed_source(
+        {
+            "task_state": [split_after(3), TRIGGER],
+            "checkpoint_acknowledged": [notify(3, True)],
+            "data_ended": [CLOSE],
+        }
+    )
+    assert harness.states == ["INITIALIZING", "RUNNING", "FINISHED"]
+    (acknowledged,) = harness.said_of("checkpoint_acknowledged")
+    snapshot = TaskSnapshot.FromString(acknowledged.checkpoint_acknowledged.snapshot)
+    assert acknowledged.checkpoint_acknowledged.checkpoint_id == 3
+    assert [one.entries for one in snapshot.operators["op"].sections] == [0], "no split yet"
+    assert sorted(Recorded.heard) == ["a", "b", "c", "complete 3"]
+
+
+def test_it_comes_too_when_the_checkpoint_was_given_up() -> None:
+    harness = checkpointed_source(
+        {"task_state": [split_after(3), notify(3, False)], "data_ended": [CLOSE]}
+    )
+    assert harness.states[-1] == "FINISHED"
+    assert Recorded.heard == ["aborted 3", "a", "b", "c"]
+
+
+def test_what_waits_for_a_task_is_given_one_by_one_as_long_as_it_has_room() -> None:
+    """Two timers were due while an output was full; what the first one makes fills it again."""
+    harness = Harness(MapSpec(function=lambda value: value))
+    harness.deploy()
+    harness.loop._turn()
+    (entry,) = harness.loop._running
+    assert entry.task is not None
+    fired: list[str] = []
+    entry.task.quiescent = lambda: len(fired) != 1  # type: ignore[method-assign]
+    entry.waiting = [lambda: fired.append("first"), lambda: fired.append("second")]
+    harness.loop._run_task(entry)
+    assert fired == ["first"]
+    fired.append("room again")
+    harness.loop._run_task(entry)
+    assert fired == ["first", "room again", "second"]
+    harness.shut_down()
+    harness.loop.run()
+
+
+def test_a_timer_is_due_when_its_millisecond_is_over_and_hears_how_late_it_is() -> None:
+    """So records of that millisecond are in time, and all that is due fires at once."""
+    harness = Harness(MapSpec(function=lambda value: value))
+    harness.deploy()
+    harness.loop._turn()
+    (entry,) = harness.loop._running
+    assert entry.task is not None
+    told: list[int] = []
+    entry.task.chain.advance_processing_time = lambda _, now_ms: told.append(now_ms)  # type: ignore[method-assign]
+    harness.loop._clock = clock = ManualClock(1000)
+    harness.loop.services.register_timer("attempt", "op", 1000)
+    harness.loop._fire_timers()
+    assert told == []
+    clock.advance(1)
+    harness.loop._fire_timers()
+    assert told == [1000]
+    harness.loop.services.register_timer("attempt", "op", 1002)
+    clock.advance(5000)
+    harness.loop._fire_timers()
+    assert told == [1000, 6000]
+    harness.shut_down()
+    harness.loop.run()
+
+
+def test_what_would_fall_due_in_the_next_slice_leaves_before_it() -> None:
+    """A function that sleeps half a second must not keep its results for another half."""
+    harness = Harness(MapSpec(function=lambda value: value))
+    harness.deploy()
+    harness.loop._turn()
+    (entry,) = harness.loop._running
+    assert entry.task is not None
+    harness.loop._clock = clock = ManualClock(1000)
+    due: list[float] = []
+
+    def slow_slice(deadline_ms: float) -> Outcome:
+        clock.advance(500)
+        return Outcome.MORE
+
+    entry.task.run_slice = slow_slice  # type: ignore[method-assign]
+    entry.task.flush_due = due.append  # type: ignore[method-assign]
+    harness.loop._run_task(entry)
+    assert due == [2000]
+    harness.shut_down()
+    harness.loop.run()
+
+
+def test_before_a_function_that_waits_all_others_send_what_falls_due_meanwhile() -> None:
+    harness = Harness(MapSpec(function=lambda value: value))
+    harness.deploy()
+    harness.loop._turn()
+    (entry,) = harness.loop._running
+    assert entry.task is not None
+    other = Harness(MapSpec(function=lambda value: value))
+    other.deploy()
+    other.loop._turn()
+    (beside,) = other.loop._running
+    assert beside.task is not None
+    harness.loop._running.append(beside)
+    entry.slice_ms = 0.0
+    harness.loop._clock = clock = ManualClock(1000)
+    due: list[float] = []
+    entry.task.run_slice = lambda _: clock.advance(250) or Outcome.MORE  # type: ignore[method-assign]
+    beside.task.flush_ahead = due.append  # type: ignore[method-assign]
+    harness.loop._run_task(entry)
+    assert due == [], "nobody knew that it would wait"
+    harness.loop._run_task(entry)
+    assert due == [1500]
+    harness.loop._running.remove(beside)
+    for one in (harness, other):
+        one.shut_down()
+        one.loop.run()

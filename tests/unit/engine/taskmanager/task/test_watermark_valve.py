@@ -1,0 +1,142 @@
+from __future__ import annotations
+
+import random
+
+from steps import steps
+
+from flowyarn.common.time import NO_TIMESTAMP
+from flowyarn.records.batch import MAX_WATERMARK
+from flowyarn_engine.taskmanager.task.watermark_valve import Progress, TwoInputValve, WatermarkValve
+
+
+def test_the_least_of_all_channels_counts() -> None:
+    valve = WatermarkValve(2)
+    assert valve.watermark(0, 10) is None
+    assert valve.current == NO_TIMESTAMP
+    assert valve.watermark(1, 5) == 5
+    assert valve.watermark(1, 7) == 7
+    assert valve.watermark(1, 20) == 10
+    assert valve.current == 10
+
+
+def test_one_that_goes_back_is_ignored() -> None:
+    valve = WatermarkValve(1)
+    assert valve.watermark(0, 10) == 10
+    assert valve.watermark(0, 9) is None
+    assert valve.watermark(0, 10) is None
+
+
+def test_an_idle_channel_holds_nothing_back() -> None:
+    valve = WatermarkValve(2)
+    valve.watermark(0, 10)
+    assert valve.status(1, True) == Progress(watermark=10)
+    assert valve.watermark(0, 12) == 12
+
+
+def test_all_idle_is_idle_and_tells_how_far_the_furthest_was() -> None:
+    valve = WatermarkValve(2)
+    valve.watermark(0, 10)
+    valve.watermark(1, 3)
+    assert valve.status(1, True) == Progress(watermark=10)
+    assert valve.status(0, True) == Progress(idle=True)
+    assert valve.status(0, False) == Progress(idle=False)
+
+
+def test_the_last_to_become_idle_tells_nothing_if_it_was_still_behind() -> None:
+    valve = WatermarkValve(3)
+    for channel, time in enumerate((50, 45, 40)):
+        valve.watermark(channel, time)
+    valve.status(0, True)
+    assert valve.status(2, True) == Progress(watermark=45)
+    valve.status(2, False)
+    assert valve.status(1, True) == Progress()
+    assert valve.status(2, True) == Progress(idle=True)
+
+
+def test_a_channel_that_wakes_counts_when_it_has_caught_up() -> None:
+    valve = WatermarkValve(2)
+    valve.status(1, True)
+    assert valve.watermark(0, 10) == 10
+    assert valve.status(1, False) == Progress()
+    assert valve.watermark(1, 4) is None  # behind: it does not hold channel 0 back
+    assert valve.watermark(0, 11) == 11
+    assert valve.watermark(1, 11) is None  # caught up
+    assert valve.watermark(0, 20) is None  # and now it counts
+    assert valve.watermark(1, 15) == 15
+
+
+def test_an_input_that_wakes_is_waited_for() -> None:
+    valve = TwoInputValve((0, 1, 0))
+    valve.watermark(0, 10)
+    valve.watermark(2, 12)
+    assert valve.status(1, True) == Progress(watermark=10)
+    assert valve.status(1, False) == Progress()
+    assert valve.watermark(1, 4) is None
+    assert valve.watermark(0, 20) is None  # input 0 is at 12: what comes on input 1 is not late
+    assert valve.watermark(1, 11) == 11
+    assert valve.watermark(1, 50) == 12
+    assert valve.end(2) == Progress(watermark=20)
+    assert valve.end(0) == Progress(watermark=50)
+    assert valve.end(1) == Progress()
+
+
+def test_two_inputs_are_idle_when_both_are() -> None:
+    valve = TwoInputValve((0, 1))
+    valve.watermark(0, 10)
+    assert valve.status(0, True) == Progress()
+    assert valve.status(1, True) == Progress(watermark=10, idle=True)
+    assert valve.status(0, False) == Progress(idle=False)
+    assert valve.watermark(0, MAX_WATERMARK) == MAX_WATERMARK
+    assert valve.end(0) == Progress(idle=True)
+    assert valve.end(1) == Progress()
+
+
+def test_an_ended_channel_counts_no_more() -> None:
+    valve = WatermarkValve(2)
+    valve.watermark(0, 10)
+    assert valve.end(1) == Progress(watermark=10)
+    assert valve.watermark(0, MAX_WATERMARK) == MAX_WATERMARK
+    assert valve.end(0) == Progress()
+
+
+def test_the_last_watermark_of_an_idle_channel_is_not_lost() -> None:
+    valve = WatermarkValve(1)
+    assert valve.status(0, True) == Progress(idle=True)
+    assert valve.watermark(0, 5) is None
+    assert valve.watermark(0, MAX_WATERMARK) is None
+    assert valve.end(0) == Progress(watermark=MAX_WATERMARK)
+
+
+def test_an_end_without_last_watermark_makes_up_none() -> None:
+    valve = WatermarkValve(2)
+    valve.watermark(0, 10)
+    valve.watermark(1, 8)
+    assert valve.end(1) == Progress(watermark=10)
+    assert valve.end(0) == Progress()
+
+
+def test_time_never_goes_back_whatever_happens() -> None:
+    for seed in range(200):
+        rng = random.Random(seed)
+        valve = WatermarkValve(3)
+        last = NO_TIMESTAMP
+        for _ in range(60):
+            channel, what = rng.randrange(3), rng.randrange(10)
+            if what < 7:
+                given = valve.watermark(channel, rng.randrange(100))
+            elif what < 9:
+                given = valve.status(channel, rng.random() < 0.5).watermark
+            else:
+                given = valve.end(channel).watermark
+            if given is not None:
+                assert given > last
+                last = given
+            assert valve.current == last
+
+
+def test_a_round_of_watermarks_costs_each_channel_the_same_however_many_there_are() -> None:
+    def a_round(channels: int) -> int:
+        valve = WatermarkValve(channels)
+        return steps(lambda: [valve.watermark(channel, 10) for channel in range(channels)])
+
+    assert a_round(200) < 11 * a_round(20)

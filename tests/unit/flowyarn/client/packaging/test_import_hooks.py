@@ -1,0 +1,57 @@
+from __future__ import annotations
+
+import importlib.abc
+import importlib.util
+import pickle
+import sys
+
+import cloudpickle
+import pytest
+
+from flowyarn.client.packaging.import_hooks import program_travels_by_value_if_hooked
+
+
+class Hook(importlib.abc.MetaPathFinder):
+    """Finds `hooked_module` where nobody else would look."""
+
+    def __init__(self, file):
+        self.file = file
+
+    def find_spec(self, name, path, target=None):
+        if name == "hooked_module":
+            return importlib.util.spec_from_file_location(name, self.file)
+        return None
+
+
+@pytest.fixture
+def double(tmp_path, monkeypatch):
+    """A function that only this process's import hook can find."""
+    file = tmp_path / "elsewhere.py"
+    file.write_text("def double(n):\n    return 2 * n\n")
+    monkeypatch.setattr(sys, "meta_path", [Hook(file), *sys.meta_path])
+    yield importlib.import_module("hooked_module").double
+    sys.modules.pop("hooked_module", None)
+
+
+def test_what_a_hook_found_travels_by_value(double):
+    with program_travels_by_value_if_hooked():
+        shipped = cloudpickle.dumps(double)
+    by_name = cloudpickle.dumps(double)
+    del sys.modules["hooked_module"]
+    sys.meta_path.pop(0)  # as in a task
+    assert pickle.loads(shipped)(4) == 8
+    with pytest.raises(ModuleNotFoundError):
+        pickle.loads(by_name)
+
+
+def test_other_names_for_our_modules_are_noticed(monkeypatch):
+    monkeypatch.setitem(sys.modules, "pyflink.common", importlib.import_module("flowyarn.common"))
+    with program_travels_by_value_if_hooked():
+        assert __name__ in cloudpickle.list_registry_pickle_by_value()
+
+
+def test_without_a_hook_modules_travel_by_name(monkeypatch):
+    finders = [one for one in sys.meta_path if not isinstance(one, Hook)]
+    monkeypatch.setattr(sys, "meta_path", finders)
+    with program_travels_by_value_if_hooked():
+        assert not cloudpickle.list_registry_pickle_by_value()

@@ -1,0 +1,247 @@
+import hashlib
+import io
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from flowyarn.client.packaging import package as packaging
+from flowyarn.client.packaging.package import (
+    Package,
+    package_cached_files,
+    package_pipeline,
+    zip_folder,
+)
+from flowyarn.datastream.executor import CachedFile, Pipeline
+from flowyarn.errors import ProgramError
+
+
+@pytest.fixture(autouse=True)
+def no_modules(monkeypatch):
+    """The program is pytest here, whose modules are our tests."""
+    monkeypatch.setattr(packaging, "program_modules", lambda known: ({}, []))
+    monkeypatch.setattr(packaging, "import_roots", list)
+
+
+def package(embedded=False, **said):
+    said.setdefault("configuration", {})
+    return package_pipeline(Pipeline(name="job", sinks=[], **said), embedded=embedded)
+
+
+def names_in(data):
+    return zipfile.ZipFile(io.BytesIO(data)).namelist()
+
+
+@pytest.fixture
+def folder(tmp_path):
+    root = tmp_path / "mine"
+    (root / "sub" / "__pycache__").mkdir(parents=True)
+    (root / "one.py").write_text("1")
+    (root / "sub" / "two.py").write_text("2")
+    (root / "sub" / "__pycache__" / "two.pyc").write_text("x")
+    (root / ".hidden").write_text("x")
+    return root
+
+
+def test_python_files_travel_as_they_are(tmp_path):
+    file = tmp_path / "lib.py"
+    file.write_text("x = 1")
+    found = package(python_files=(str(file), f"file://{file}"))
+    digest, name = found.environment.python_files[0].split(":")
+    assert (name, found.blobs[digest]) == ("lib.py", b"x = 1")
+    assert len(found.environment.python_files) == 2 and len(found.blobs) == 1
+
+
+def test_a_folder_travels_as_a_zip_of_its_contents_a_package_below_its_name(folder):
+    found = package(python_files=(str(folder),))
+    digest, name = found.environment.python_files[0].split(":")
+    assert name == "mine.zip"
+    assert names_in(found.blobs[digest]) == ["one.py", "sub/two.py"]
+    (folder / "__init__.py").touch()
+    found = package(python_files=(str(folder),))
+    digest, _ = found.environment.python_files[0].split(":")
+    assert names_in(found.blobs[digest]) == [
+        "mine/__init__.py",
+        "mine/one.py",
+        "mine/sub/two.py",
+    ]
+
+
+def test_a_folders_zip_depends_on_its_contents_only(folder):
+    before = zip_folder(folder)
+    (folder / "one.py").touch()
+    assert zip_folder(folder) == before
+    (folder / "one.py").write_text("other")
+    assert zip_folder(folder) != before
+
+
+class Store:
+    """A FileStore that remembers what was kept."""
+
+    def __init__(self):
+        self.files = {}
+
+    def keep(self, sha256, suffix, path, what):
+        self.files[f"{sha256}{suffix}"] = path.read_bytes()
+        return self.url(sha256, suffix)
+
+    def has(self, sha256, suffix):
+        return f"{sha256}{suffix}" in self.files
+
+    def url(self, sha256, suffix):
+        return f"hdfs:///envs/{sha256}{suffix}"
+
+
+def test_what_is_large_is_kept_in_a_store_where_there_is_one(tmp_path, monkeypatch):
+    file = tmp_path / "data.tar.gz"
+    file.write_bytes(b"x")
+    elsewhere = tmp_path / "elsewhere.zip"
+    elsewhere.write_bytes(b"y")
+    installed = tmp_path / "installed"
+    installed.mkdir()
+    monkeypatch.setattr(packaging, "install_requirements", lambda *_: installed)
+    url = f"local://{elsewhere}"  # not uploaded: it is where the nodes can read it
+    store = Store()
+    pipeline = Pipeline(
+        name="job",
+        sinks=[],
+        configuration={"python.archives": f"{file}#here,{url}"},
+        python_requirements=("requirements.txt", None),
+    )
+    found = package_pipeline(pipeline, embedded=False, store=store)
+    environment = found.environment
+    assert found.blobs == {}
+    first, second = (one.split(":") for one in environment.archives)
+    assert first[1:] == ["data.tar.gz", "here"]
+    assert second[1:] == ["elsewhere.zip", "elsewhere.zip"]
+    assert environment.stored[first[0]] == f"hdfs:///envs/{first[0]}.tar.gz"
+    assert environment.stored[second[0]] == url
+    assert second[0] == hashlib.sha256(b"y").hexdigest()
+    assert store.files[f"{first[0]}.tar.gz"] == b"x"
+    assert environment.requirements == ""
+    assert environment.stored[environment.digest] == f"hdfs:///envs/{environment.digest}.tar.gz"
+    assert environment.python_version == f"{sys.version_info[0]}.{sys.version_info[1]}"
+
+
+def test_what_is_kept_on_the_cluster_already_is_only_named():
+    """As main() of a program in application mode has them; nothing is read or installed there."""
+    archive, packages = (f"hdfs://nobody/envs/{digit * 64}.tar.gz" for digit in "12")
+    pipeline = Pipeline(
+        name="job",
+        sinks=[],
+        configuration={},
+        python_archives=((archive, "data"),),
+        python_requirements=(packages, None),
+    )
+    found = package_pipeline(pipeline, embedded=False)
+    assert found.blobs == {}
+    assert found.environment.digest == "2" * 64
+    assert found.environment.stored == {"1" * 64: archive, "2" * 64: packages}
+
+
+def test_archives_have_a_folder_to_be_unpacked_into(tmp_path):
+    file = tmp_path / "data.tar.gz"
+    file.write_bytes(b"x")
+    found = package(python_archives=((str(file), "here"), (str(file), None)))
+    first, second = (one.split(":")[1:] for one in found.environment.archives)
+    assert (first, second) == (["data.tar.gz", "here"], ["data.tar.gz", "data.tar.gz"])
+
+
+def test_requirements_travel_with_their_folder_of_packages(tmp_path, folder):
+    file = tmp_path / "requirements.txt"
+    file.write_text("x==1")
+    found = package(python_requirements=(str(file), str(folder)))
+    digest, name, packages = found.environment.requirements.split(":")
+    assert (name, found.blobs[digest]) == ("requirements.txt", b"x==1\n")
+    assert names_in(found.blobs[packages]) == ["one.py", "sub/two.py"]
+
+
+@pytest.mark.parametrize(
+    ("said", "reason"),
+    [
+        ({"python_files": ("/no/lib.py",)}, "the Python file does not exist: /no/lib.py"),
+        ({"python_files": ("{tmp}/x.txt",)}, "cannot import from"),
+        ({"python_archives": (("/no/a.zip", None),)}, "the archive does not exist"),
+        ({"python_archives": (("{tmp}/x.txt", None),)}, "cannot be unpacked"),
+        ({"python_archives": (("{tmp}/folder.zip", None),)}, "not an archive but a folder"),
+        ({"python_requirements": ("/no/r.txt", None)}, "the requirements file does not exist"),
+        ({"python_files": ("nothing://x/y.py",)}, "cannot be read"),
+    ],
+)
+def test_what_cannot_travel_is_refused_by_name(tmp_path, said, reason):
+    (tmp_path / "x.txt").touch()
+    (tmp_path / "folder.zip").mkdir()
+    said = eval(repr(said).replace("{tmp}", str(tmp_path)))
+    with pytest.raises(ProgramError, match=reason):
+        package(**said)
+
+
+def test_a_job_has_the_programs_own_folder_and_an_embedded_one_its_path():
+    found = package(embedded=True).environment
+    here = dict.fromkeys(str(Path(one).absolute()) for one in sys.path)
+    assert list(found.local_paths) == list(here)
+    assert found.working_directory == str(Path.cwd())
+    remote = package(embedded=False).environment
+    assert not remote.local_paths
+    assert remote.working_directory == str(Path.cwd())
+
+
+def test_a_job_starts_from_a_folder_that_is_removed(tmp_path, monkeypatch):
+    gone = tmp_path / "gone"
+    gone.mkdir()
+    monkeypatch.chdir(gone)
+    monkeypatch.setattr(sys, "path", ["beside", *sys.path])
+    gone.rmdir()
+    found = package(embedded=True).environment
+    assert found.local_paths and not [one for one in found.local_paths if "beside" in one]
+
+
+def test_the_interpreter_of_the_tasks_is_named():
+    found = package(configuration={"python.executable": "/opt/python"})
+    assert found.environment.python_executable == "/opt/python"
+
+
+def test_what_is_configured_travels_too(tmp_path):
+    for name in ("lib.py", "data.zip", "requirements.txt"):
+        (tmp_path / name).write_text(name)
+    found = package(
+        configuration={
+            "python.files": f"{tmp_path}/lib.py",
+            "python.archives": f"{tmp_path}/data.zip#here",
+            "python.requirements": f"{tmp_path}/requirements.txt",
+            "python.pythonpath": "/a:/b",
+        }
+    ).environment
+    assert found.python_files[0].endswith(":lib.py")
+    assert found.archives[0].endswith(":data.zip:here")
+    assert found.requirements.endswith(":requirements.txt")
+    assert list(found.local_paths) == ["/a", "/b"]
+
+
+def test_cached_files_travel_where_tasks_cannot_read_them(tmp_path):
+    file = tmp_path / "model.bin"
+    file.write_bytes(b"model")
+    files = {"model": CachedFile(str(file), executable=True), "far": CachedFile("hdfs:///x")}
+    packed = Package()
+    model, far = package_cached_files(files, packed, embedded=False)
+    assert (model.name, model.executable, packed.blobs[model.blob]) == ("model", True, b"model")
+    assert (far.path, far.blob) == ("hdfs:///x", "")
+    here, _ = package_cached_files(files, packed, embedded=True)
+    assert (here.path, here.blob) == (str(file), "")
+    with pytest.raises(ProgramError, match='"gone" does not exist'):
+        package_cached_files({"gone": CachedFile("/no/file")}, packed, embedded=False)
+
+
+def test_the_programs_modules_travel_to_a_cluster_and_are_found_where_they_are_here(
+    tmp_path, monkeypatch
+):
+    (tmp_path / "beside.py").touch()
+    modules = {"beside.py": tmp_path / "beside.py"}
+    monkeypatch.setattr(packaging, "program_modules", lambda known: (modules, []))
+    monkeypatch.setattr(packaging, "import_roots", lambda: [tmp_path])
+    found = package()
+    digest, name = found.environment.python_files[0].split(":")
+    assert (name, names_in(found.blobs[digest])) == ("program.zip", ["beside.py"])
+    here = package(embedded=True).environment
+    assert not here.python_files and here.local_paths[-1] == str(tmp_path)

@@ -1,0 +1,23 @@
+"""Which of PostgreSQL's refusals are waited out."""
+
+import pytest
+
+from flowyarn.connectors.postgres_errors import refusal_may_pass
+
+FAILED = 'connection failed: connection to server at "127.0.0.1", port 5432 failed: '
+
+
+@pytest.mark.parametrize(
+    ("reason", "may_pass"),
+    [
+        ("Connection refused", True),
+        ("FATAL:  the database system is starting up", True),
+        ("FATAL:  sorry, too many clients already", True),
+        ("FATAL:  terminating connection due to unexpected postmaster exit", True),
+        ("FATAL:  terminating connection due to administrator command", True),
+        ('FATAL:  password authentication failed for user "flow"', False),
+        ('FATAL:  database "shop" does not exist', False),
+    ],
+)
+def test_only_what_the_user_has_to_mend_ends_the_waiting(reason: str, may_pass: bool) -> None:
+    assert refusal_may_pass(FAILED + reason) is may_pass

@@ -1,0 +1,98 @@
+import os
+import zipfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flowyarn.client.program import find_program
+from flowyarn.deployment.program.application import neighbours, package_program
+from flowyarn.errors import ProgramError
+
+
+@pytest.fixture
+def work(tmp_path: Path) -> Path:
+    files = {
+        "job.py": "import os, near\nfrom package.inner import x\nimport json.decoder\n",
+        "near.py": "import far\n",
+        "far.py": "import near, job\n",
+        "unused.py": "",
+        "package/__init__.py": "",
+        "package/inner.py": "import deep\n",
+        "deep.py": "",
+        "lib/module.py": "",
+    }
+    for name, text in files.items():
+        path = tmp_path / "work" / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+    return tmp_path / "work"
+
+
+def packed(work: Path, program: str, *, imports: tuple[str, ...] = (), **more: Any) -> Any:
+    entry = more.pop("entry", None)
+    path = work.parent / "program.zip"
+    said = package_program(
+        find_program(str(work / program), entry=entry), ["--x", "1"], more, imports, path
+    )
+    with zipfile.ZipFile(path) as archive:
+        return said, set(archive.namelist())
+
+
+def test_a_script_takes_along_what_it_imports(work: Path) -> None:
+    said, names = packed(work, "job.py")
+    assert said["program"]["target"] == "program/main/job.py"
+    assert said["program"]["arguments"] == ["--x", "1"]
+    modules = {"job", "near", "far", "deep", "package/__init__", "package/inner"}
+    assert names == {f"main/{name}.py" for name in modules}
+
+
+def test_files_of_the_tasks_and_of_main(work: Path) -> None:
+    said, names = packed(
+        work,
+        "unused.py",
+        imports=(f"{work}/near.py", f"{work}/lib"),
+        python_files=[f"{work}/near.py", "hdfs://h/far.zip"],
+        python_archives=[["hdfs://h/4567.zip", "data"]],
+        python_requirements=["hdfs://h/0123.tar.gz", None],
+        parallelism=3,
+    )
+    assert said["program"]["search_paths"] == ["program/imports/0", "program/imports/1/lib"]
+    assert said["context"] == {
+        "python_files": ["program/files/near.py", "hdfs://h/far.zip"],
+        "python_archives": [["hdfs://h/4567.zip", "data"]],
+        "python_requirements": ["hdfs://h/0123.tar.gz", None],
+        "parallelism": 3,
+    }
+    assert {"imports/0/near.py", "imports/1/lib/module.py", "files/near.py"} <= names
+
+
+def test_an_entry_in_a_module(work: Path) -> None:
+    said, names = packed(work, "near.py", entry="near:main")
+    assert said["program"]["kind"] == "entry"
+    assert said["program"]["search_paths"] == ["program/main"]
+    assert "main/near.py" in names and "main/package/inner.py" in names
+
+
+def test_a_folder_without_init_beside_the_program(work: Path) -> None:
+    (work / "space").mkdir()
+    (work / "space" / "inner.py").touch()
+    (work / "uses.py").write_text("import space.inner, near")
+    assert neighbours(work / "uses.py")[-1] == work / "space"
+
+
+def test_an_archive(work: Path) -> None:
+    with zipfile.ZipFile(work / "bundle.zip", "w") as bundle:
+        bundle.writestr("m.py", "")
+    said, names = packed(work, "bundle.zip", entry="m:main")
+    assert said["program"]["search_paths"] == ["program/main/bundle.zip"]
+    assert names == {"main/bundle.zip"}
+
+
+def test_what_is_not_there(work: Path) -> None:
+    with pytest.raises(ProgramError, match="there is no file"):
+        packed(work, "job.py", imports=("/none",))
+    (work / "bad.py").write_text("import (")
+    with pytest.raises(ProgramError, match=r"bad\.py cannot be read as Python"):
+        neighbours(work / "bad.py")
+    assert os.listdir(work)

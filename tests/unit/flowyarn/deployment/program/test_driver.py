@@ -1,0 +1,132 @@
+import os
+import signal
+import sys
+import threading
+
+import pytest
+
+from flowyarn.datastream import StreamExecutionEnvironment
+from flowyarn.datastream.context import ContextEnvironment, set_context
+from flowyarn.deployment.program import driver
+from flowyarn.deployment.program.runner import PlanShown, ProgramRun
+from flowyarn.errors import JobFailedError, ProgramError
+
+
+@pytest.fixture
+def ended(monkeypatch):
+    """Run the driver's main around a program that does what it is given; the exit code."""
+    run = ProgramRun(
+        context=ContextEnvironment(), kind="file", target="job.py", search_paths=(), arguments=()
+    )
+    monkeypatch.setattr(ProgramRun, "from_environment", classmethod(lambda cls, context: run))
+    monkeypatch.setattr(driver.Interrupts, "install", lambda self: None)
+    monkeypatch.setattr(driver, "set_listener", lambda listener: None)
+
+    def ended(program, job_ids=()):
+        run.job_ids = list(job_ids)
+        monkeypatch.setattr(driver, "start_program", lambda run: program())
+        return driver.main()
+
+    ended.run = run
+    return ended
+
+
+def raising(error):
+    def program():
+        raise error
+
+    return program
+
+
+def test_a_program_that_ran_jobs(ended, capsys):
+    assert ended(lambda: None, ["id"]) == 0
+    assert capsys.readouterr().err == ""
+
+
+def test_a_program_that_never_calls_execute(ended, capsys):
+    assert ended(lambda: None) == 1
+    assert "error: the program job.py never called execute()" in capsys.readouterr().err
+    assert ended(raising(SystemExit(None))) == 1
+
+
+def test_a_program_that_caught_why_its_job_was_refused(ended, capsys):
+    set_context(ended.run.context)
+
+    def program():
+        env = StreamExecutionEnvironment.get_execution_environment()
+        env.from_collection([1]).map(threading.Lock().__enter__).print()
+        try:
+            env.execute()
+        except Exception as error:
+            print("something went wrong", type(error))
+
+    try:
+        assert ended(program) == 1
+    finally:
+        set_context(None)
+    said = capsys.readouterr().err
+    assert "started no job: it caught the error of its execute()" in said and "lock" in said
+    assert "never called execute()" not in said
+
+
+@pytest.mark.parametrize(("code", "expected"), [(0, 0), (3, 3), ("sorry", 1)])
+def test_a_program_that_exits_has_its_own_code(ended, capsys, code, expected):
+    assert ended(raising(SystemExit(code))) == expected
+    assert ("sorry" in capsys.readouterr().err) == (code == "sorry")
+
+
+def test_a_program_that_raises_shows_its_own_traceback(ended, capsys):
+    code = compile("1 / 0", "job.py", "exec")
+    assert ended(lambda: exec(code)) == 1
+    said = capsys.readouterr().err
+    assert said.startswith("Traceback") and said.endswith("ZeroDivisionError: division by zero\n")
+    assert "deployment/driver" not in said
+
+
+def test_an_error_of_ours_names_the_programs_line(ended, capsys):
+    source = "from flowyarn.client.rest_client import parse_address\nparse_address('')"
+    assert ended(lambda: exec(compile(source, "job.py", "exec"))) == 2
+    assert "\nin job.py, line 2\n" in capsys.readouterr().err
+
+
+def test_a_failed_job_shows_the_tasks_traceback_and_no_line(ended, capsys):
+    error = JobFailedError("job failed", cause_traceback="Traceback\nValueError: x")
+    assert ended(raising(error), ["id"]) == 1
+    assert capsys.readouterr().err == "Traceback\nValueError: x\nerror: job failed\n"
+
+
+def test_a_plan_that_was_shown_is_all(ended):
+    assert ended(raising(PlanShown())) == 0
+
+
+def test_ctrl_c_before_the_program_began(ended):
+    begun = []
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})  # as `run_program` does
+    signal.raise_signal(signal.SIGINT)
+    assert ended(lambda: begun.append(1)) == 130
+    assert not begun
+
+
+def test_ctrl_c(ended, monkeypatch):
+    told = []
+    monkeypatch.setattr(ProgramRun, "interrupted", lambda self: told.append(True))
+    assert ended(raising(KeyboardInterrupt())) == 130
+    assert told == [True]
+
+
+def test_our_own_traceback_with_v(ended, capsys):
+    ended.run.verbose = True
+    ended(raising(ProgramError("no")))
+    assert capsys.readouterr().err.startswith("Traceback")
+
+
+def test_a_reader_that_leaves_is_no_error(ended, capsys, monkeypatch):
+    """`flow run job.py | head`."""
+    reading, writing = os.pipe()
+    with os.fdopen(writing, "w") as output:
+        monkeypatch.setattr(sys, "__stdout__", output)
+        assert ended(raising(BrokenPipeError("another pipe, of the program's own"))) == 1
+        assert "BrokenPipeError: another pipe" in capsys.readouterr().err
+        os.close(reading)
+        assert ended(raising(BrokenPipeError())) == 1
+        assert capsys.readouterr().err == ""

@@ -1,0 +1,92 @@
+import importlib
+import sys
+
+import pytest
+
+from flowyarn.deployment.program.entry_point import check_module, find_entry
+from flowyarn.errors import ProgramError
+
+MODULE = """
+import os
+def start(): return "start"
+def main(): return "main"
+class App:
+    @staticmethod
+    def main(): return "App.main"
+class Empty: pass
+class Java:
+    def main(self, args): return args
+def optional(args=None): return args
+number = 1
+"""
+
+
+@pytest.fixture
+def jobs(tmp_path, monkeypatch):
+    """A package `flowjobs.nested` that can be imported."""
+    package = tmp_path / "flowjobs"
+    package.mkdir()
+    (package / "__init__.py").touch()
+    (package / "nested.py").write_text(MODULE)
+    (package / "broken.py").write_text("import not_there_at_all")
+    monkeypatch.syspath_prepend(str(tmp_path))
+    yield
+    for name in [one for one in sys.modules if one.partition(".")[0] == "flowjobs"]:
+        del sys.modules[name]
+
+
+@pytest.mark.parametrize(
+    ("name", "found"),
+    [
+        ("flowjobs.nested:start", "start"),
+        ("flowjobs.nested:App", "App.main"),
+        ("flowjobs.nested:App.main", "App.main"),
+        ("flowjobs.nested.App", "App.main"),
+        ("flowjobs.nested.start", "start"),
+        ("flowjobs.nested", "main"),
+        ("flowjobs.nested.Java", ["--x"]),
+        ("flowjobs.nested:optional", None),
+    ],
+)
+def test_what_can_be_named(jobs, name, found, monkeypatch):
+    monkeypatch.setattr(sys, "argv", [name, "--x"])
+    assert find_entry(name)() == found
+
+
+@pytest.mark.parametrize(
+    ("name", "reason"),
+    [
+        ("nowhere:start", "there is no module nowhere"),
+        ("nowhere", "there is no module nowhere"),
+        ("flowjobs.other:start", "there is no module flowjobs.other"),
+        ("flowjobs.nested:stop", "flowjobs.nested has no stop"),
+        ("flowjobs.nested:Empty", "Empty has no method main"),
+        ("flowjobs.nested:number", "no function but a int"),
+    ],
+)
+def test_what_is_not_there_is_named(jobs, name, reason):
+    with pytest.raises(ProgramError, match=reason):
+        find_entry(name)
+
+
+def test_what_is_there_is_listed(jobs):
+    with pytest.raises(ProgramError) as caught:
+        find_entry("flowjobs.nested:stop")
+    assert caught.value.detail == "it has: App, Empty, Java, main, optional, start"
+
+
+def test_an_import_of_the_programs_own_that_fails_is_its_own_error(jobs):
+    with pytest.raises(ModuleNotFoundError, match="not_there_at_all"):
+        find_entry("flowjobs.broken:start")
+
+
+def test_modules_that_run(jobs, tmp_path):
+    check_module("flowjobs.nested")
+    with pytest.raises(ProgramError, match="-pym flowjobs: the package has no __main__"):
+        check_module("flowjobs")
+    (tmp_path / "flowjobs" / "__main__.py").touch()
+    importlib.invalidate_caches()
+    check_module("flowjobs")
+    for name, missing in (("nowhere", "nowhere"), ("nowhere.job", "nowhere")):
+        with pytest.raises(ProgramError, match=f"-pym {name}: there is no module {missing}\n"):
+            check_module(name)

@@ -1,0 +1,181 @@
+import json
+import sys
+import zipfile
+
+import pytest
+
+from flowyarn.datastream.context import ContextEnvironment
+from flowyarn.datastream.executor import Pipeline
+from flowyarn.datastream.operator_specs import PrintSpec, SourceSpec
+from flowyarn.datastream.transformations import OperatorTransformation
+from flowyarn.deployment.program.runner import PlanShown, ProgramRun, start_program
+
+SHOW = "import sys\nout.append((__name__, sys.argv, sys.path[0]))\n"
+
+
+@pytest.fixture(autouse=True)
+def unchanged(monkeypatch):
+    """A program changes its process; the tests' is put back."""
+    monkeypatch.setattr(sys, "argv", list(sys.argv))
+    monkeypatch.setattr(sys, "path", list(sys.path))
+    monkeypatch.setitem(sys.modules, "__main__", sys.modules["__main__"])
+
+
+@pytest.fixture
+def out(monkeypatch):
+    import builtins
+
+    found = []
+    monkeypatch.setattr(builtins, "out", found, raising=False)
+    return found
+
+
+def run(kind, target, *search_paths, **said):
+    return ProgramRun(
+        context=ContextEnvironment(**said),
+        kind=kind,
+        target=str(target),
+        search_paths=tuple(map(str, search_paths)),
+        arguments=("--x", "1"),
+    )
+
+
+def test_a_script_is_the_real_main(tmp_path, out):
+    script = tmp_path / "job.py"
+    script.write_text(SHOW + "def mine(): pass\n")
+    start_program(run("file", script))
+    assert out == [("__main__", [str(script), "--x", "1"], str(tmp_path))]
+    assert sys.modules["__main__"].mine.__module__ == "__main__"
+    assert sys.modules["__main__"].__file__ == str(script)
+
+
+def test_a_folder_and_an_archive(tmp_path, out):
+    folder = tmp_path / "app"
+    folder.mkdir()
+    (folder / "__main__.py").write_text(SHOW)
+    with zipfile.ZipFile(tmp_path / "app.zip", "w") as archive:
+        archive.writestr("__main__.py", SHOW)
+    start_program(run("folder", folder))
+    start_program(run("folder", tmp_path / "app.zip"))
+    assert [one[0] for one in out] == ["__main__"] * 2
+    assert [one[2] for one in out] == [str(folder), str(tmp_path / "app.zip")]
+
+
+def test_a_module_and_an_entry(tmp_path, out, monkeypatch):
+    (tmp_path / "flow_test_job.py").write_text(SHOW + "def main(): out.append('called')\n")
+    start_program(run("module", "flow_test_job", tmp_path))
+    monkeypatch.delitem(sys.modules, "flow_test_job", raising=False)
+    start_program(run("entry", "flow_test_job:main", tmp_path))
+    del sys.modules["flow_test_job"]
+    assert out[0][0] == "__main__"
+    assert out[1:] == [
+        ("flow_test_job", ["flow_test_job:main", "--x", "1"], str(tmp_path)),
+        "called",
+    ]
+
+
+def test_the_run_is_read_from_the_environment_and_taken_out_of_it(monkeypatch):
+    said = {"kind": "file", "target": "j.py", "search_paths": ["a"], "arguments": ["b"]}
+    monkeypatch.setenv("FLOWYARN_PROGRAM", json.dumps(said | {"plan_only": "json"}))
+    monkeypatch.setattr(sys, "argv", ["driver.py", "-c", "d"])
+    found = ProgramRun.from_environment(ContextEnvironment())
+    assert (found.kind, found.target, found.search_paths, found.arguments) == (
+        "file",
+        "j.py",
+        ("a",),
+        ("b", "-c", "d"),
+    )
+    assert found.plan_only == "json" and not found.verbose
+    import os
+
+    assert "FLOWYARN_PROGRAM" not in os.environ
+
+
+def pipeline():
+    source = OperatorTransformation(name="in", spec=SourceSpec(source=None))
+    sink = OperatorTransformation(name="out", inputs=(source,), spec=PrintSpec(), is_sink=True)
+    return Pipeline(name="job", sinks=[sink], configuration={})
+
+
+def test_flow_info_draws_the_plan_and_shows_it_in_flinks_frame(capsys):
+    with pytest.raises(PlanShown):
+        one = run("file", "x")
+        one.plan_only = "text"
+        one.before(pipeline())
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[:3] == [
+        "(1) Source: in -> Sink: out  x 1",
+        "",
+        "----------------------- Execution Plan -----------------------",
+    ]
+    end = lines.index("-" * 62)
+    assert len(json.loads("\n".join(lines[3:end]))["nodes"]) == 2
+    assert lines[end + 1 :] == ["", "No description provided."]
+
+
+def test_as_json_the_plan_stands_alone(capsys, monkeypatch, tmp_path):
+    monkeypatch.setattr(sys, "__stdout__", sys.stdout)
+    (tmp_path / "job.py").write_text("print('of the program')")
+    one = run("file", str(tmp_path / "job.py"))
+    one.plan_only = "json"
+    start_program(one)
+    with pytest.raises(PlanShown):
+        one.before(pipeline())
+    assert [one["type"] for one in json.loads(capsys.readouterr().out)["nodes"]] == [
+        "Source: in",
+        "Sink: out",
+    ]
+
+
+def test_a_submitted_job_is_announced(capsys):
+    one = run("file", "x")
+    one.before(pipeline())
+    one.submitted("ab" * 16)
+    assert capsys.readouterr().out == f"Job has been submitted with JobID {'ab' * 16}\n"
+    assert one.job_ids == ["ab" * 16]
+
+
+class Client:
+    def __init__(self, embedded, over=False):
+        self.embedded, self.over, self.closed, self.cancelled = embedded, over, False, False
+        self.cluster = None if embedded else "-m http://h:1"
+
+    def close(self):
+        self.closed = True
+
+    def get_job_id(self):
+        return "J"
+
+    def cancel(self):
+        self.cancelled = True
+        return self
+
+    def result(self, timeout=None):
+        return None
+
+
+def test_ctrl_c_leaves_a_job_on_a_cluster_and_says_how_to_get_back(capsys):
+    one, ended = run("file", "x"), Client(embedded=False, over=True)
+    one.clients = [Client(embedded=False), ended]
+    one.interrupted()
+    assert not one.clients[0].cancelled and one.clients[0].closed and not ended.closed
+    said = capsys.readouterr().err
+    assert "goes on" in said and "flow cancel -m http://h:1 J" in said
+
+
+def test_ctrl_c_ends_embedded_jobs_and_with_sae_all(capsys):
+    one = run("file", "x", configuration={"execution.shutdown-on-attached-exit": "true"})
+    one.clients = [Client(embedded=True), Client(embedded=False)]
+    one.interrupted()
+    assert [client.cancelled for client in one.clients] == [True, True]
+    assert capsys.readouterr().err == "Cancelling job J.\nCancelled job J.\n"
+
+
+def test_a_program_that_is_told_to_end_cancels_nothing(capsys):
+    one = run("file", "x", configuration={"execution.shutdown-on-attached-exit": "true"})
+    one.clients = [Client(embedded=True), Client(embedded=False)]
+    one.interrupted(wished=False)
+    assert [client.cancelled for client in one.clients] == [False, False]
+    one.command, one.arguments = ("-p", "2", "-s", "/old", "job.py", "-s", "5"), ("-s", "5")
+    one.suspended("J", "/new")
+    assert "flow run -s /new -p 2 job.py -s 5\n" in capsys.readouterr().err

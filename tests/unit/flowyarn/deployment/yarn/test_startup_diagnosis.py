@@ -1,0 +1,192 @@
+import io
+from dataclasses import replace
+
+import pytest
+
+from flowyarn.common.configuration import Configuration
+from flowyarn.deployment.status_line import WaitLine
+from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
+from flowyarn.deployment.yarn.query import resources_text
+from flowyarn.deployment.yarn.resource_manager import ApplicationReport, Node, Queue
+from flowyarn.deployment.yarn.startup_diagnosis import (
+    asked_and_free,
+    beyond_queue,
+    first_line,
+    reason,
+    task_managers_reason,
+)
+from flowyarn.errors import ConfigurationError, NoResourceError
+
+WANTED = ClusterSpecification(
+    job_manager_mib=1024,
+    job_manager_vcores=1,
+    task_manager_mib=2048,
+    task_manager_vcores=2,
+    slots=2,
+    minimum_task_managers=3,
+)
+REPORT = ApplicationReport(
+    application_id="application_1_0001",
+    name="n",
+    user="u",
+    queue="default",
+    state="ACCEPTED",
+    final_status="UNDEFINED",
+    diagnostics="",
+    tracking_url="",
+    logs="",
+    host="",
+    memory_mib=0,
+    containers=0,
+    started_ms=1,
+    finished_ms=0,
+)
+QUEUE = Queue(
+    name="default",
+    path="root.default",
+    state="RUNNING",
+    used_mib=7680,
+    free_mib=512,
+    used_vcores=3,
+    applications=2,
+    capacity=90.0,
+    max_capacity=100.0,
+)
+
+
+@pytest.mark.parametrize(
+    ("report", "queue", "text"),
+    [
+        (None, None, "YARN is taking the application in"),
+        (replace(REPORT, state="SUBMITTED"), None, "YARN is taking the application in"),
+        (REPORT, QUEUE, "queue default is full: asked 1024 MiB, 512 MiB free"),
+        (REPORT, replace(QUEUE, state="STOPPED"), "queue default is STOPPED"),
+        (
+            replace(REPORT, diagnostics="[Mon] Queue's AM resource limit exceeded.  Details : x"),
+            replace(QUEUE, free_mib=9000),
+            "queue default has no room for another JobManager: asked 1024 MiB, and the share of a "
+            "queue that ApplicationMasters may have is used up",
+        ),
+        (
+            replace(REPORT, diagnostics="[Mon] Application is Activated, waiting.  Details : x"),
+            None,
+            "YARN looks for a node: Application is Activated, waiting.",
+        ),
+        (replace(REPORT, host="h:1"), None, "a node is fetching the JobManager's files"),
+        (replace(REPORT, containers=1), QUEUE, "a node is fetching the JobManager's files"),
+        (replace(REPORT, state="RUNNING", host="h:1"), None, "the JobManager is starting on h"),
+    ],
+)
+def test_every_wait_has_a_reason(
+    report: ApplicationReport | None, queue: Queue | None, text: str
+) -> None:
+    assert reason(report, queue, WANTED) == text
+
+
+def test_what_was_asked_and_what_there_is() -> None:
+    assert asked_and_free(WANTED, QUEUE, "default") == (
+        "asked 1024 MiB for the JobManager and 3 x 2048 MiB for TaskManagers; "
+        "queue default has 512 MiB free, 7680 MiB used"
+    )
+    assert asked_and_free(WANTED, None, "q").endswith("there is no queue q")
+    assert task_managers_reason(1, REPORT, QUEUE, WANTED) == (
+        "1 of 3 TaskManagers are there; queue default is full: asked 2048 MiB, 512 MiB free"
+    )
+    assert task_managers_reason(1, REPORT, None, WANTED) == "1 of 3 TaskManagers are there"
+    assert task_managers_reason(0, replace(REPORT, containers=3), None, WANTED) == (
+        "0 of 3 TaskManagers are there, 2 starting (a new node fetches the files first)"
+    )
+
+
+def test_more_than_a_queue_ever_has_is_not_waited_for() -> None:
+    started = replace(REPORT, state="RUNNING", containers=3)
+    small = replace(QUEUE, limit_mib=6144)
+    assert beyond_queue(2, started, small, WANTED) == (
+        "all of them need 7168 MiB, and queue default has 6144 MiB at most"
+    )
+    assert not beyond_queue(1, started, small, WANTED)  # one has its container, and starts
+    assert not beyond_queue(2, started, replace(small, free_mib=2048), WANTED)
+    assert not beyond_queue(2, started, replace(small, limit_mib=7168), WANTED)  # others may end
+    assert not beyond_queue(2, started, QUEUE, WANTED)
+    assert not beyond_queue(2, started, None, WANTED)
+
+
+def test_the_telling_line() -> None:
+    assert first_line("\n[2026] [x] said") == "[x] said"
+    assert first_line("") == ""
+
+
+class Terminal(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+def test_a_line_is_drawn_on_a_terminal_only() -> None:
+    plain, terminal = io.StringIO(), Terminal()
+    for stream in (plain, terminal):
+        line = WaitLine(stream)
+        for text in ("1 of 12", "1 of 12", "10 of 12", "two"):
+            line.say(text)
+        line.clear()
+    assert plain.getvalue() == "1 of 12\ntwo\n"  # a log is no place for a count
+    assert terminal.getvalue() == "\r\x1b[K1 of 12\r\x1b[K10 of 12\r\x1b[Ktwo\r\x1b[K"
+
+
+def test_sizes_come_from_the_configuration() -> None:
+    found = ClusterSpecification.from_configuration(
+        Configuration(
+            {
+                "jobmanager.memory.process.size": "768m",
+                "taskmanager.numberOfTaskSlots": "3",
+                "slotmanager.number-of-slots.min": "4",
+            }
+        )
+    )
+    assert (found.job_manager_mib, found.task_manager_mib) == (768, 1728)
+    assert (found.slots, found.task_manager_vcores, found.minimum_task_managers) == (3, 3, 2)
+
+
+def test_too_small_a_cluster_is_refused() -> None:
+    for values in (
+        {"jobmanager.memory.process.size": "511m"},
+        {"taskmanager.memory.process.size": "255m"},
+    ):
+        with pytest.raises(ConfigurationError):
+            ClusterSpecification.from_configuration(Configuration(values))
+
+
+def test_a_cluster_fits_what_a_queue_gives() -> None:
+    assert WANTED.fitted(0, 0) == WANTED
+    assert WANTED.fitted(2048, 1).task_manager_vcores == 1
+    with pytest.raises(NoResourceError, match="2048 MiB, which the TaskManager"):
+        WANTED.fitted(2000, 0)
+    with pytest.raises(NoResourceError, match="1024 MiB, which the JobManager"):
+        WANTED.fitted(1000, 0)
+
+
+def test_memory_grows_with_the_slots_unless_somebody_says_how_much() -> None:
+    ten = {"taskmanager.numberOfTaskSlots": "10"}
+    wanted = ClusterSpecification.from_configuration(Configuration(ten))
+    assert wanted.task_manager_mib == 256 + 10 * 384
+    assert wanted.fitted(3000, 0).task_manager_mib == 3000  # nobody asked for more
+    ten["taskmanager.memory.process.size"] = "4g"
+    with pytest.raises(NoResourceError, match="4096 MiB, which the TaskManager"):
+        ClusterSpecification.from_configuration(Configuration(ten)).fitted(3000, 0)
+
+
+def test_resources_as_text() -> None:
+    node = Node(
+        host="h",
+        web_address="h:1",
+        state="RUNNING",
+        free_mib=100,
+        used_mib=300,
+        free_vcores=1,
+        used_vcores=3,
+        containers=2,
+    )
+    text = resources_text([replace(node, host="lost", state="LOST"), node], [QUEUE])
+    lines = text.splitlines()
+    assert lines[0] == "NodeManagers in the cluster: 1"
+    assert lines[2].split() == ["h", "RUNNING", "400", "100", "4", "1", "2"]
+    assert lines[-1].startswith("total memory 400 MiB, free 100 MiB, vcores 4;")

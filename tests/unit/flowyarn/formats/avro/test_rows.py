@@ -1,0 +1,131 @@
+"""Messages of Avro as rows, whatever their writers called and typed their fields."""
+
+from __future__ import annotations
+
+import datetime
+import io
+import uuid
+from decimal import Decimal
+from typing import Any
+
+import fastavro
+import pytest
+
+from flowyarn.common.time import Instant
+from flowyarn.errors import InputError, SqlError
+from flowyarn.formats.avro.rows import AvroReading, AvroWriting, schema_of
+from flowyarn.formats.schema_registry import head_of
+from flowyarn.records.data_types import DataType, DataTypes, RowField
+
+
+class Registry:
+    """Knows one schema."""
+
+    def __init__(self, kind: Any) -> None:
+        fields = [{"name": "x", "type": kind}]
+        self.schema = fastavro.parse_schema({"type": "record", "name": "Other", "fields": fields})
+
+    def avro_schema(self, schema_id: int) -> Any:
+        return self.schema
+
+    def message(self, value: Any) -> bytes:
+        stream = io.BytesIO()
+        fastavro.schemaless_writer(stream, self.schema, {"x": value})
+        return head_of(7) + stream.getvalue()
+
+
+def read(kind: Any, value: Any, column: DataType, name: str = "x") -> Any:
+    """What a column has of a value that was written with another type."""
+    registry = Registry(kind)
+    reading = AvroReading([RowField(name, column)], registry)  # type: ignore[arg-type]
+    reading.open()
+    return reading.deserialize(registry.message(value))[0]
+
+
+def logical(base: str, name: str, **more: int) -> dict[str, Any]:
+    return {"type": base, "logicalType": name, **more}
+
+
+MICROS, MILLIS = logical("long", "timestamp-micros"), logical("long", "timestamp-millis")
+NUMBERS = {"type": "array", "items": ["null", "int"]}
+MOMENT = datetime.datetime(2026, 1, 2, 3, 4, 5, 678000)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "column", "found"),
+    [
+        ("int", 5, DataTypes.BIGINT(), 5),
+        ("int", 5, DataTypes.DOUBLE(), 5.0),
+        ("long", 1000, DataTypes.TIMESTAMP(3), datetime.datetime(1970, 1, 1, 0, 0, 1)),
+        (
+            MICROS,
+            1_000_001,
+            DataTypes.TIMESTAMP_LTZ(6),
+            Instant(1, 1000),
+        ),
+        (
+            MILLIS,
+            -1,
+            DataTypes.TIMESTAMP_LTZ(3),
+            Instant(-1, 999_000_000),
+        ),
+        ("int", 19000, DataTypes.DATE(), datetime.date(2022, 1, 8)),
+        (logical("string", "uuid"), uuid.UUID(int=1), DataTypes.STRING(), str(uuid.UUID(int=1))),
+        ("bytes", b"abc", DataTypes.STRING(), "abc"),
+        ("bytes", b"\x00\x96", DataTypes.DECIMAL(6, 2), Decimal("1.50")),
+        ("bytes", (10**37).to_bytes(16), DataTypes.DECIMAL(38, 2), Decimal(f"{10**35}.00")),
+        (
+            logical("bytes", "decimal", precision=8, scale=4),
+            Decimal("1.5025"),
+            DataTypes.DECIMAL(6, 2),
+            Decimal("1.50"),
+        ),
+        (
+            {"type": "array", "items": ["null", "int"]},
+            [1, None],
+            DataTypes.ARRAY(DataTypes.INT()),
+            [1, None],
+        ),
+    ],
+)
+def test_values_become_those_of_the_column(
+    kind: Any, value: Any, column: DataType, found: Any
+) -> None:
+    made = read(kind, value, column)
+    assert made == found and type(made) is type(found)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "column", "what"),
+    [
+        ("string", "q", DataTypes.INT(), "'x': 'q' is no whole number of 32 bits"),
+        ("long", 1 << 40, DataTypes.INT(), "no whole number of 32 bits"),
+        (MILLIS, 1, DataTypes.BIGINT(), "no whole number of 64 bits"),
+        ("int", 1, DataTypes.BOOLEAN(), "1 is no bool"),
+    ],
+)
+def test_values_that_do_not_fit_are_named(
+    kind: Any, value: Any, column: DataType, what: str
+) -> None:
+    with pytest.raises(InputError, match=what):
+        read(kind, value, column)
+
+
+def test_missing_columns_are_null_where_they_may() -> None:
+    assert read("int", 1, DataTypes.INT(), "y") is None
+    with pytest.raises(InputError, match="'y' is NOT NULL"):
+        read("int", 1, DataTypes.INT(False), "y")
+
+
+def test_names_that_avro_does_not_have() -> None:
+    with pytest.raises(SqlError, match="Avro has no field 'a-b'"):
+        schema_of([RowField("a-b", DataTypes.INT())])
+
+
+def test_times_are_written_in_utc() -> None:
+    fields = [RowField("t", DataTypes.TIMESTAMP(3)), RowField("p", DataTypes.TIMESTAMP_LTZ(6))]
+    writing, reading = AvroWriting(fields, None, ""), AvroReading(fields, None)
+    writing.open()
+    reading.open()
+    row = reading.deserialize(writing.serialize((MOMENT, Instant(5, 1000))))  # type: ignore[arg-type]
+    assert tuple(row) == (MOMENT, Instant(5, 1000))

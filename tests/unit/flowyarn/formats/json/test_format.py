@@ -1,0 +1,255 @@
+import datetime
+import json
+import pickle
+from decimal import Decimal
+
+import pytest
+
+from flowyarn.common.time import Instant
+from flowyarn.common.typeinfo import Types
+from flowyarn.common.types import Row
+from flowyarn.errors import ConfigurationError, InputError, TypeMismatchError
+from flowyarn.formats.json.encoder import objects_of
+from flowyarn.formats.json.format import (
+    JsonRowDeserializationSchema,
+    JsonRowSerializationSchema,
+)
+from flowyarn.records.batch import RecordBatch
+
+EVERYTHING = {
+    "text": (Types.STRING(), "ä", "ä"),
+    "byte": (Types.BYTE(), -128, -128),
+    "long": (Types.LONG(), 2**62, 2**62),
+    "big": (Types.BIG_INT(), 10**30, 10**30),
+    "float": (Types.DOUBLE(), 1.5, 1.5),
+    "decimal": (Types.BIG_DEC(), Decimal("0.25"), 0.25),
+    "truth": (Types.BOOLEAN(), True, True),
+    "bytes": (Types.PRIMITIVE_ARRAY(Types.BYTE()), b"hi", "aGk="),
+    "list": (Types.LIST(Types.INT()), [1, None], [1, None]),
+    "array": (Types.OBJECT_ARRAY(Types.STRING()), ["a"], ["a"]),
+    "map": (Types.MAP(Types.STRING(), Types.LONG()), {"a": 1}, {"a": 1}),
+    "row": (Types.ROW_NAMED(["x"], [Types.INT()]), Row(x=1), {"x": 1}),
+    "date": (Types.SQL_DATE(), datetime.date(2020, 2, 29), "2020-02-29"),
+    "time": (Types.SQL_TIME(), datetime.time(1, 2, 3), "01:02:03"),
+    "at": (Types.SQL_TIMESTAMP(), datetime.datetime(2020, 1, 2, 3, 4, 5), "2020-01-02T03:04:05"),
+    "instant": (Types.INSTANT(), Instant.of_epoch_milli(1500), "1970-01-01T00:00:01.5Z"),
+    "none": (Types.STRING(), None, None),
+}
+
+
+def reader(type_info, *options):
+    builder = JsonRowDeserializationSchema.builder().type_info(type_info)
+    for option in options:
+        builder = getattr(builder, option)()
+    return pickle.loads(pickle.dumps(builder.build()))
+
+
+@pytest.mark.parametrize("name", EVERYTHING)
+def test_there_and_back(name):
+    field_type, value, plain = EVERYTHING[name]
+    type_info = Types.ROW_NAMED(["f"], [field_type])
+    writer = JsonRowSerializationSchema.builder().with_type_info(type_info).build()
+    data = pickle.loads(pickle.dumps(writer)).serialize(Row(f=value))
+    assert json.loads(data) == {"f": plain}
+    assert reader(type_info).deserialize(data) == Row(f=value)
+    assert reader(type_info).get_produced_type() == type_info
+
+
+#: Texts of one value, some of them odd; a record has one of them in each field.
+VALUES = (
+    *("1", "-0", "1.0", "1e2", "2147483648", "9223372036854775808", "0.1", "1e400", "NaN"),
+    *('"1"', '"1.5"', '"true"', '"ä"', r'"\u00e4\n"', r'"\ud800"', '"a\tb"', '""', '"2020-01-01"'),
+    *("true", "null", "[1]", '{"x": 1}', "", "01", "1}, {", '1}\n{"b": 1'),
+)
+FIELDS = {
+    "text": Types.STRING(),
+    "int": Types.INT(),
+    "long": Types.LONG(),
+    "double": Types.DOUBLE(),
+    "truth": Types.BOOLEAN(),
+}
+
+
+def outcome(read):
+    """The records, with their types; None where they cannot be read."""
+    try:
+        return [[(type(one), one if one == one else "NaN") for one in row] for row in read()]
+    except InputError:
+        return None
+
+
+@pytest.mark.parametrize("name", FIELDS)
+def test_many_at_once_are_read_as_one_by_one(name):
+    schema = reader(Types.ROW_NAMED(["other", name], [Types.INT(), FIELDS[name]]))
+    plain = [f'{{"{name}": null}}'.encode()] * 60
+    by_columns = 0
+    for value in VALUES:
+        odd = f'{{"{name}": {value}, "unknown": [{{}}]}}'.encode()
+        for extra in (
+            [odd],
+            [odd, b""],
+            [odd, b" "],
+            [odd + odd, b""],
+            [odd + b"\n"],
+            [b"\n" + odd],
+            [b"{\n" + odd[1:]],
+            [b"\xff" + odd],
+            [odd] * 2,
+        ):
+            messages = [*plain, *extra]
+            columns = schema.deserialize_columns(messages)
+            if columns is not None:
+                by_columns += 1
+                rows = RecordBatch.from_columns(columns, schema.get_produced_type()).rows()
+                expected = outcome(lambda: schema.deserialize_all(messages))  # noqa: B023
+                assert outcome(lambda: rows) == expected, (value, extra)  # noqa: B023
+    assert by_columns
+
+
+def test_columns_are_for_those_who_can_have_them():
+    messages = [b'{"f": 1}'] * 60
+    plain = Types.ROW_NAMED(["f"], [Types.INT()])
+    assert reader(plain).deserialize_columns(messages).num_rows == 60
+    assert reader(plain, "fail_on_missing_field").deserialize_columns(messages) is None
+    assert reader(plain).deserialize_columns([b'{"f": "\xff"}'] * 60) is None
+    nested = Types.ROW_NAMED(["f"], [Types.LIST(Types.INT())])
+    assert reader(nested).deserialize_columns(messages) is None
+
+
+class Loud(str):
+    def __str__(self):
+        return self.upper()
+
+
+#: Values of a field; some of them are nothing for columns, and some are nothing for JSON.
+WRITTEN = (
+    *(1, -0.0, 1e22, 0.1, float("nan"), float("inf"), 10**30, True, None, "", "a\nb", "\x00\x7f"),
+    *('"\\', "\u2028ä%s", "\ud800", Loud("a"), Decimal("0.25"), datetime.date(2020, 2, 29), b"a"),
+)
+
+
+def written(write):
+    """The texts, or what is said against the records."""
+    try:
+        return write()
+    except (TypeError, ValueError) as error:
+        return str(error)
+
+
+def test_many_at_once_are_written_as_one_by_one():
+    names = ["a%s", 'ä"']
+    schema = JsonRowSerializationSchema(Types.ROW_NAMED(names, [Types.STRING(), Types.LONG()]))
+    several = [[Row(value, 1), Row("x", 2)] for value in WRITTEN]
+    odd = [[], [("x", 1)], [Row("x")], [Row("x", 1), Row("x")], [Row("x", 1, 2)]]
+    for rows in (*several, *odd):
+        expected = written(lambda: [schema.serialize(row) for row in rows])  # noqa: B023
+        assert written(lambda: schema.serialize_all(rows)) == expected, rows  # noqa: B023
+    plain = [Row("x", 1), Row(None, 0.5)]
+    assert objects_of(plain, names) == schema.serialize_all(plain)
+    assert schema.serialize_all(plain) == [
+        b'{"a%s":"x","\xc3\xa4\\"":1}',
+        b'{"a%s":null,"\xc3\xa4\\"":0.5}',
+    ]
+    nested = Types.ROW_NAMED(["a"], [Types.PRIMITIVE_ARRAY(Types.BYTE())])
+    with pytest.raises(TypeError, match="encoding"):
+        JsonRowSerializationSchema(nested).serialize_all([Row("a")])
+    twice = Types.ROW_NAMED(["a", "a"], [Types.LONG(), Types.LONG()])
+    assert JsonRowSerializationSchema(twice).serialize_all([Row(1, 2)]) == [b'{"a":2}']
+
+
+def test_missing_and_unknown_fields():
+    type_info = Types.ROW_NAMED(["a", "b"], [Types.INT(), Types.INT()])
+    assert reader(type_info).deserialize(b'{"b": 1, "c": 2}') == Row(a=None, b=1)
+    with pytest.raises(InputError, match="not a record") as raised:
+        reader(type_info, "fail_on_missing_field").deserialize(b'{"b": 1}')
+    assert "no field a" in raised.value.detail
+
+
+@pytest.mark.parametrize(
+    "text", ["{", "[]", '{"a": "x"}', '{"a": 1.5}', '{"a": true}', '{"a": 3000000000}', '{"a": []}']
+)
+def test_corrupt_texts(text):
+    type_info = Types.ROW_NAMED(["a"], [Types.INT()])
+    with pytest.raises(InputError) as raised:
+        reader(type_info).deserialize(text.encode())
+    assert text in raised.value.detail
+    assert reader(type_info, "ignore_parse_errors").deserialize(text.encode()) is None
+
+
+def test_decimals_are_written_with_all_their_digits():
+    row_type = Types.ROW_NAMED(["n", "text"], [Types.BIG_DEC(), Types.STRING()])
+    schema = JsonRowSerializationSchema.builder().with_type_info(row_type).build()
+    for text in (
+        "0.1",
+        "-12345678901234567890.123456789",
+        "0.000000000000000000012345678901234567",
+    ):
+        made = schema.serialize(Row(Decimal(text), '"0.1"'))
+        assert json.loads(made, parse_float=Decimal) == {"n": Decimal(text), "text": '"0.1"'}
+
+
+def test_decimals_keep_their_digits():
+    type_info = Types.ROW_NAMED(["a"], [Types.BIG_DEC()])
+    assert reader(type_info).deserialize(b'{"a": 0.10}')["a"].as_tuple().exponent == -2
+
+
+def test_json_schema():
+    schema = {
+        "type": "object",
+        "properties": {
+            "a": {"type": ["string", "null"]},
+            "b": {"type": "number"},
+            "c": {"type": "integer"},
+            "d": {"type": "array", "items": {"type": "boolean"}},
+            "e": {"type": "object", "properties": {"f": {"type": "string", "format": "date-time"}}},
+            "g": {"type": "string", "contentEncoding": "base64"},
+        },
+    }
+    read = JsonRowDeserializationSchema.builder().json_schema(json.dumps(schema)).build()
+    assert read.get_produced_type() == Types.ROW_NAMED(
+        ["a", "b", "c", "d", "e", "g"],
+        [
+            Types.STRING(),
+            Types.BIG_DEC(),
+            Types.BIG_INT(),
+            Types.OBJECT_ARRAY(Types.BOOLEAN()),
+            Types.ROW_NAMED(["f"], [Types.SQL_TIMESTAMP()]),
+            Types.PRIMITIVE_ARRAY(Types.BYTE()),
+        ],
+    )
+
+
+@pytest.mark.parametrize("schema", ["{", '{"type": "string"}', '{"type": "object"}', "[]"])
+def test_wrong_schemas(schema):
+    with pytest.raises(ConfigurationError):
+        JsonRowDeserializationSchema.builder().json_schema(schema)
+
+
+def test_builders_need_a_row_type():
+    with pytest.raises(ConfigurationError, match="needs a row type"):
+        JsonRowDeserializationSchema.builder().type_info(Types.INT()).build()
+    with pytest.raises(ConfigurationError, match="needs a row type"):
+        JsonRowSerializationSchema.builder().build()
+    both = JsonRowDeserializationSchema.builder().type_info(Types.ROW([Types.INT()]))
+    with pytest.raises(ConfigurationError, match="contradict"):
+        both.fail_on_missing_field().ignore_parse_errors().build()
+
+
+@pytest.mark.parametrize(
+    "text", ["0.1", "-12345678901234567890.123456", "100", "1.234567890123456789E-30", "0.000001"]
+)
+def test_a_decimal_keeps_its_digits(text):
+    type_info = Types.ROW_NAMED(["a", "more"], [Types.BIG_DEC(), Types.LIST(Types.BIG_DEC())])
+    number = Decimal(text)
+    written = JsonRowSerializationSchema(type_info).serialize(Row(number, [number]))
+    assert json.loads(written, parse_float=Decimal) == {"a": number, "more": [number]}
+    reading = JsonRowDeserializationSchema.builder().type_info(type_info).build()
+    assert tuple(reading.deserialize(written)) == (number, [number])
+
+
+def test_a_map_has_keys():
+    type_info = Types.ROW_NAMED(["a"], [Types.MAP(Types.STRING(), Types.INT())])
+    schema = JsonRowSerializationSchema(type_info)
+    assert schema.serialize(Row({"x": 1})) == b'{"a":{"x":1}}'
+    with pytest.raises(TypeMismatchError, match="without a key"):
+        schema.serialize(Row({None: 1}))

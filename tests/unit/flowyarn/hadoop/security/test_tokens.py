@@ -1,0 +1,68 @@
+"""Files of delegation tokens, in Hadoop's form."""
+
+from __future__ import annotations
+
+import pytest
+
+from flowyarn.hadoop.security.tokens import HDFS_KIND, Credentials, Token, addresses
+
+# As Hadoop lays it out: version, count; then length and bytes of alias, identifier, password, kind
+# and service (150 is more than a byte holds); and in the end that there are no secrets.
+IDENTIFIER = b"\0\5alice" + b"." * 143
+WRITTEN = (
+    b"HDTS\0\1"
+    b"\x0d10.0.0.7:8020" + b"\x8f\x96" + IDENTIFIER + b"\6secret"
+    b"\x15HDFS_DELEGATION_TOKEN"
+    b"\x0d10.0.0.7:8020\0"
+)
+
+
+def token(service: str, kind: str = HDFS_KIND, size: int = 4) -> Token:
+    return Token(service.encode(), b"i" * size, b"password", kind, service)
+
+
+def test_a_file_is_read_and_written_alike() -> None:
+    credentials = Credentials.from_bytes(WRITTEN)
+    address = "10.0.0.7:8020"
+    assert credentials.tokens == (
+        Token(address.encode(), IDENTIFIER, b"secret", HDFS_KIND, address),
+    )
+    assert credentials.to_bytes() == WRITTEN
+
+
+@pytest.mark.parametrize("size", [0, 127, 128, 255, 256, 70_000])
+def test_lengths_of_any_size(size: int) -> None:
+    credentials = Credentials((token("a:1", size=size),))
+    assert Credentials.from_bytes(credentials.to_bytes()) == credentials
+
+
+@pytest.mark.parametrize("data", [b"", b"HDTS\1", WRITTEN[:6], WRITTEN[:60]])
+def test_what_is_no_such_file_is_refused(data: bytes) -> None:
+    with pytest.raises(ValueError):
+        Credentials.from_bytes(data)
+
+
+def test_a_name_node_is_found_by_its_name_and_by_its_address() -> None:
+    credentials = Credentials((token("10.0.0.7:8020"), token("10.0.0.7:8020", "OTHER")))
+    named = credentials.named({"nn:8020": "10.0.0.7:8020", "other:8020": "10.0.0.8:8020"})
+    assert [(one.kind, one.service) for one in named.tokens] == [
+        (HDFS_KIND, "10.0.0.7:8020"),
+        ("OTHER", "10.0.0.7:8020"),
+        (HDFS_KIND, "nn:8020"),
+    ]
+
+
+def test_one_that_is_called_by_its_address_has_its_token_once() -> None:
+    credentials = Credentials((token("10.0.0.7:8020"),))
+    assert credentials.named({"10.0.0.7:8020": "10.0.0.7:8020"}) == credentials
+
+
+def test_addresses_of_unknown_hosts_are_left_out() -> None:
+    assert addresses(["localhost:9000", "no.such.host.invalid:1"]) == {
+        "localhost:9000": "127.0.0.1:9000"
+    }
+
+
+def test_a_token_survives_its_way_through_a_url() -> None:
+    one = token("10.0.0.7:8020", "WEBHDFS delegation", size=200)
+    assert Token.from_url_string(one.url_string) == one

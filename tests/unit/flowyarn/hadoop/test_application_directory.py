@@ -1,0 +1,107 @@
+import stat
+from pathlib import Path
+
+import pytest
+from fsspec.implementations.local import LocalFileSystem
+
+from flowyarn.errors import ClusterError
+from flowyarn.hadoop.application_directory import (
+    ApplicationFolder,
+    JobManagerAddress,
+    JobResult,
+    application_folders,
+    base_url,
+    read_failed_calls,
+)
+
+ADDRESS = JobManagerAddress(
+    application_id="application_1_0001",
+    attempt=2,
+    epoch="abc",
+    mode="session",
+    rest="http://host:8081",
+    rpc="host:6123",
+)
+
+
+def _folder(tmp_path: Path, application_id: str = "application_1_0001") -> ApplicationFolder:
+    return ApplicationFolder(LocalFileSystem(), f"{tmp_path}/.flowyarn", application_id)
+
+
+def test_base_url() -> None:
+    assert base_url("hdfs://h:9000/", "me") == "hdfs://h:9000/user/me/.flowyarn"
+    assert base_url("hdfs://ns", "me", "/staging/") == "hdfs://ns/staging/.flowyarn"
+    assert base_url("hdfs://ns", "me", "hdfs://other/x") == "hdfs://other/x/.flowyarn"
+
+
+def test_address_is_written_and_read_with_the_agreed_names(tmp_path: Path) -> None:
+    folder = _folder(tmp_path)
+    assert folder.read_address() is None
+    folder.create()
+    folder.write_address(ADDRESS)
+    assert folder.read_address() == ADDRESS
+    text = (tmp_path / ".flowyarn/application_1_0001/jobmanager.json").read_text()
+    for name in ("application-id", "attempt", "epoch", "mode", "rest", "rpc", "proxy", "job-id"):
+        assert f'"{name}"' in text
+
+
+def test_all_of_it_is_for_its_owner_only(tmp_path: Path) -> None:
+    folder = _folder(tmp_path)
+    folder.create()
+    assert folder.read_credentials() is None
+    folder.write_credentials("0123456789abcdef", b"a certificate")
+    assert folder.read_credentials() == ("0123456789abcdef", b"a certificate")
+    credentials = tmp_path / ".flowyarn/application_1_0001/credentials"
+    for path in (credentials.parent, credentials):
+        assert stat.S_IMODE(path.stat().st_mode) == 0o700
+    assert [stat.S_IMODE(path.stat().st_mode) for path in credentials.iterdir()] == [0o600] * 2
+
+
+def test_results_outlive_the_application(tmp_path: Path) -> None:
+    folder = _folder(tmp_path)
+    folder.create()
+    result = JobResult(
+        job_id="0" * 32,
+        application_id="application_1_0001",
+        name="wc",
+        status="FINISHED",
+        result={"application-status": "SUCCEEDED"},
+    )
+    folder.write_result(result)
+    folder.remove()
+    folder.remove()
+    assert folder.read_result("0" * 32) == result
+    assert folder.read_result("1" * 32) is None
+
+
+def test_failed_calls_outlive_the_application(tmp_path: Path) -> None:
+    folder = _folder(tmp_path)
+    folder.create()
+    base = f"{tmp_path}/.flowyarn"
+    assert read_failed_calls(LocalFileSystem(), base, "ab") is None
+    folder.write_failed_calls("ab" * 16, b"zip")
+    folder.remove()
+    assert read_failed_calls(LocalFileSystem(), base, "ab") == b"zip"
+    assert read_failed_calls(LocalFileSystem(), base, "b") is None
+    assert stat.S_IMODE((tmp_path / ".flowyarn" / "results").stat().st_mode) == 0o700
+
+
+def test_applications_that_have_a_folder(tmp_path: Path) -> None:
+    base = f"{tmp_path}/.flowyarn"
+    assert application_folders(LocalFileSystem(), base) == []
+    for name in ("application_1_0002", "application_1_0001"):
+        _folder(tmp_path, name).create()
+    (tmp_path / ".flowyarn/results").mkdir()
+    assert application_folders(LocalFileSystem(), base) == [
+        "application_1_0001",
+        "application_1_0002",
+    ]
+
+
+@pytest.mark.parametrize("text", ["", "[]", "{}", '{"application-id": "a"}'])
+def test_a_file_of_somebody_else_is_named(tmp_path: Path, text: str) -> None:
+    folder = _folder(tmp_path)
+    folder.create()
+    folder.write(text.encode(), "jobmanager.json")
+    with pytest.raises(ClusterError, match="application_1_0001"):
+        folder.read_address()

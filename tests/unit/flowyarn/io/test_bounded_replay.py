@@ -1,0 +1,24 @@
+"""A file source for several jobs that are to read the same."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from flowyarn.common import Duration
+from flowyarn.datastream.connectors.file_system import FileSource, StreamFormat
+from flowyarn.io.base import Boundedness
+from flowyarn.testing import check_source
+
+
+def test_the_files_that_there_were_the_first_time(tmp_path: Path) -> None:
+    (tmp_path / "a").write_text("1\n2\n")
+    source = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(tmp_path))
+    endless = source.monitor_continuously(Duration.of_millis(1)).build()
+    ends: dict[str, Any] = {}
+    first = endless.read_again(ends)
+    (tmp_path / "b").write_text("3\n")
+    for again in (first, endless.read_again(ends)):
+        assert again.boundedness is Boundedness.BOUNDED
+        check_source(again, ["1", "2"])
+    check_source(endless.read_again({}), ["1", "2", "3"])

@@ -1,0 +1,184 @@
+"""Split readers that block, run at the same time, are paused, or fail."""
+
+import threading
+
+import pytest
+from deadline import DEADLINE_S
+from processes import await_condition
+
+from flowyarn.io.base import InputStatus, SplitBatch
+from flowyarn.io.source_reader import (
+    FETCHED_BLOCKS_MAX,
+    Block,
+    PositionedSplit,
+    SourceReaderBase,
+    SplitReader,
+)
+from flowyarn.records.batch import RecordBatch
+
+
+class Context:
+    rows_wanted = True
+    columns_wanted = False
+    output_type = None
+
+    def __init__(self):
+        self.asked = 0
+        self.woken = threading.Event()
+
+    def send_split_request(self):
+        self.asked += 1
+
+    def wake(self):
+        self.woken.set()
+
+
+class Blocks(SplitReader):
+    """Hands out blocks of a list; those of a blocking reader when `gate` lets one through."""
+
+    def __init__(self, blocks, position=0, gate=None):
+        self.blocks = blocks
+        self.position = position or 0
+        self.gate = gate
+        self.blocking = gate is not None
+        self.fetched = 0
+        self.closed = threading.Event()
+
+    def fetch(self):
+        if self.gate is not None and not self.gate.acquire(timeout=0.01):
+            return None
+        block = self.blocks[self.position]
+        if isinstance(block, Exception):
+            raise block
+        self.position += 1
+        self.fetched += 1
+        batch = RecordBatch.from_rows(block) if block else None
+        return Block(batch, self.position, self.position == len(self.blocks))
+
+    def close(self):
+        self.closed.set()
+
+
+class Reader(SourceReaderBase):
+    def __init__(self, context, splits, gate=None, concurrent=False):
+        super().__init__(context, concurrent=concurrent)
+        self.made = {}
+        self.blocks = splits
+        self.gate = gate
+
+    def create_split_reader(self, split):
+        reader = Blocks(self.blocks[split.split_id], split.position, self.gate)
+        self.made[split.split_id] = reader
+        return reader
+
+    def take(self, max_rows=100):
+        """The next records, waiting for them."""
+        while True:
+            polled = self.poll_next(max_rows)
+            if isinstance(polled, SplitBatch):
+                return polled
+            if polled is InputStatus.END_OF_INPUT:
+                return None
+            if polled is InputStatus.NOTHING_AVAILABLE:
+                assert self.context.woken.wait(DEADLINE_S)
+                self.context.woken.clear()
+
+
+def reader_of(*splits, gate=None, concurrent=False):
+    blocks = {str(index): split for index, split in enumerate(splits)}
+    reader = Reader(Context(), blocks, gate, concurrent)
+    reader.add_splits([PositionedSplit(one) for one in blocks])
+    reader.start()
+    reader.notify_no_more_splits()
+    return reader
+
+
+def rows(polled):
+    return None if polled.batch is None else polled.batch.rows()
+
+
+def test_one_split_after_the_other():
+    reader = reader_of([[1, 2], [3]], [[4]])
+    assert [rows(reader.take()) for _ in range(3)] == [[1, 2], [3], [4]]
+    assert reader.take() is None
+    assert all(one.closed.is_set() for one in reader.made.values())
+
+
+def test_all_splits_in_turn():
+    reader = reader_of([[1], [2], [3]], [[4], [5]], concurrent=True)
+    assert [rows(reader.take()) for _ in range(5)] == [[1], [4], [2], [5], [3]]
+
+
+def test_the_end_of_a_split_is_said_with_its_last_records():
+    reader = reader_of([[1], []])
+    first, last = reader.take(), reader.take()
+    assert (first.split_id, rows(first), first.finished) == ("0", [1], False)
+    assert (last.split_id, rows(last), last.finished) == ("0", None, True)
+
+
+def test_a_split_is_asked_for_when_there_is_none_and_when_one_is_finished():
+    reader = Reader(Context(), {"0": [[1]]})
+    reader.start()
+    assert reader.context.asked == 1
+    assert reader.poll_next(10) is InputStatus.NOTHING_AVAILABLE
+    reader.add_splits([PositionedSplit("0")])
+    assert rows(reader.take()) == [1]
+    assert reader.context.asked == 2
+
+
+def test_restored_splits_are_read_before_others_are_asked_for():
+    reader = Reader(Context(), {"0": [[1]], "1": [[2]]})
+    reader.add_splits([PositionedSplit("0"), PositionedSplit("1")])
+    reader.start()
+    assert rows(reader.take()) == [1] and reader.context.asked == 0
+    assert rows(reader.take()) == [2] and reader.context.asked == 1
+
+
+def test_state_is_what_was_given_out():
+    reader = reader_of([[1, 2, 3, 4], [5]], [[6]])
+    assert reader.snapshot_state(1) == [PositionedSplit("0"), PositionedSplit("1")]
+    reader.take(max_rows=3)
+    assert reader.snapshot_state(1) == [PositionedSplit("0", None, 3), PositionedSplit("1")]
+    reader.take(max_rows=3)
+    assert reader.snapshot_state(1) == [PositionedSplit("0", 1), PositionedSplit("1")]
+    reader.take()
+    assert reader.snapshot_state(1) == [PositionedSplit("1")]
+
+
+def test_paused_splits_are_left_out():
+    reader = reader_of([[1], [2]], [[3], [4]], concurrent=True)
+    assert rows(reader.take()) == [1]
+    reader.pause_or_resume_splits(["0"], [])
+    assert [rows(reader.take()) for _ in range(2)] == [[3], [4]]
+    assert reader.poll_next(10) is InputStatus.NOTHING_AVAILABLE
+    reader.pause_or_resume_splits([], ["0"])
+    assert rows(reader.take()) == [2]
+
+
+def test_a_reader_that_blocks_runs_ahead_a_little():
+    gate = threading.Semaphore(100)
+    reader = reader_of([[i] for i in range(50)], gate=gate)
+    assert rows(reader.take()) == [0]
+    split = reader.made["0"]
+    await_condition(lambda: split.fetched > FETCHED_BLOCKS_MAX)
+    assert split.fetched == FETCHED_BLOCKS_MAX + 1
+    assert [rows(reader.take()) for _ in range(49)] == [[i] for i in range(1, 50)]
+    assert reader.take() is None
+    assert split.closed.wait(DEADLINE_S)
+
+
+def test_a_reader_that_waits_is_closed():
+    gate = threading.Semaphore(0)
+    reader = reader_of([[1]], gate=gate)
+    assert reader.poll_next(10) is InputStatus.NOTHING_AVAILABLE
+    reader.close()
+    assert reader.made["0"].closed.wait(DEADLINE_S)
+
+
+@pytest.mark.parametrize("gate", [None, threading.Semaphore(100)])
+def test_what_a_split_reader_raises_comes_out_of_poll(gate):
+    reader = reader_of([[1], ValueError("mine")], gate=gate)
+    assert rows(reader.take()) == [1]
+    with pytest.raises(ValueError, match="mine"):
+        reader.take()
+    reader.close()

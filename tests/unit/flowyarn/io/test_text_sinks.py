@@ -1,0 +1,444 @@
+import os
+import uuid
+
+import pyarrow as pa
+import pytest
+
+from flowyarn.common.typeinfo import Types
+from flowyarn.common.types import Row
+from flowyarn.errors import OutputError, StateError
+from flowyarn.io import filesystems as fs
+from flowyarn.io.text_sinks import CsvFileSink, TextFileSink
+from flowyarn.records.batch import RecordBatch
+
+PAIR = Types.TUPLE([Types.STRING(), Types.LONG()])
+
+
+def write(sink, context, *rows, commit=True):
+    writer = sink.create_writer(context)
+    for row in rows:
+        writer.write_batch(RecordBatch.from_rows([row]), 0)
+    writer.flush(True)
+    committables = writer.prepare_commit()
+    if commit:
+        committer = sink.create_committer()
+        assert not committer.commit(committables)
+        assert not committer.commit(committables)  # again, as after a recovery
+    writer.close()
+
+
+def visible(folder):
+    return sorted(path.name for path in folder.iterdir() if not path.name.startswith("."))
+
+
+def hidden(folder):
+    return sorted(path.name for path in folder.iterdir() if path.name.startswith("."))
+
+
+def test_one_subtask_writes_the_file(tmp_path, writer_context):
+    write(TextFileSink(tmp_path / "out"), writer_context(), "a", ("b", 1), None)
+    assert (tmp_path / "out").read_text() == "a\n('b', 1)\nNone\n"
+    assert hidden(tmp_path) == []
+
+
+def test_tasks_in_another_folder_write_where_the_program_said(
+    tmp_path, writer_context, monkeypatch
+):
+    (tmp_path / "task").mkdir()
+    monkeypatch.chdir(tmp_path)
+    sink = TextFileSink("out")
+    monkeypatch.chdir("task")
+    write(sink, writer_context(), "a")
+    assert visible(tmp_path) == ["out", "task"] and not visible(tmp_path / "task")
+
+
+def test_several_write_into_a_folder(tmp_path, writer_context):
+    for index in range(2):
+        write(TextFileSink(tmp_path / "out"), writer_context(index, 2), f"from {index}")
+    assert visible(tmp_path / "out") == ["1", "2"]
+    assert (tmp_path / "out" / "2").read_text() == "from 1\n"
+
+
+def test_nothing_is_visible_before_the_end(tmp_path, writer_context):
+    sink = TextFileSink(tmp_path / "out")
+    writer = sink.create_writer(writer_context())
+    writer.write_batch(RecordBatch.from_rows(["a"]), 0)
+    writer.flush(False)
+    assert writer.prepare_commit() == []
+    assert visible(tmp_path) == []
+    writer.close()
+    assert hidden(tmp_path) == []
+
+
+def test_a_stream_without_an_end_can_be_read_as_it_grows(tmp_path, writer_context):
+    writer = TextFileSink(tmp_path / "out").create_writer(writer_context(bounded=False))
+    for number in range(3):
+        writer.write_batch(RecordBatch.from_rows([number]), 0)
+        assert (tmp_path / "out").read_text().split() == [str(one) for one in range(number + 1)]
+    writer.flush(True)
+    assert writer.prepare_commit() == []
+    writer.close()
+    assert visible(tmp_path) == ["out"] and hidden(tmp_path) == []
+
+
+def test_a_restarted_stream_without_an_end_keeps_what_it_wrote(tmp_path, writer_context):
+    for attempt_number in range(3):
+        context = writer_context(bounded=False)
+        context.attempt_number, context.has_run = attempt_number, attempt_number > 0
+        writer = TextFileSink(tmp_path / "out").create_writer(context)
+        writer.write_batch(RecordBatch.from_rows([attempt_number]), 0)
+        writer.close()
+    assert (tmp_path / "out").read_text() == "0\n1\n2\n"
+
+
+@pytest.mark.parametrize("checkpointed", [False, True])
+def test_what_no_earlier_attempt_has_written_is_not_touched(tmp_path, writer_context, checkpointed):
+    (tmp_path / "out").write_text("old")
+    context = writer_context(bounded=False, checkpointed=checkpointed)
+    context.attempt_number = 1  # the first has failed before it came to records
+    with pytest.raises(OutputError, match="out exists already"):
+        TextFileSink(tmp_path / "out").create_writer(context)
+    assert (tmp_path / "out").read_text() == "old"
+
+
+def test_an_attempt_that_never_runs_makes_no_file(tmp_path, writer_context):
+    for _ in range(2):
+        TextFileSink(tmp_path / "out").create_writer(writer_context(bounded=False)).close()
+    assert visible(tmp_path) == hidden(tmp_path) == []
+
+
+def test_where_files_cannot_be_gone_on_with_a_restarted_stream_begins_others(writer_context):
+    folder = f"memory://{uuid.uuid4()}"
+    for attempt_number in range(2):
+        context = writer_context(bounded=False)
+        context.attempt_number, context.has_run = attempt_number, attempt_number > 0
+        writer = TextFileSink(f"{folder}/out").create_writer(context)
+        writer.write_batch(RecordBatch.from_rows([attempt_number]), 0)
+        writer.flush(True)
+        writer.close()
+    assert [info.path.rpartition("/")[2] for info in fs.list_files(folder)] == ["out", "out.1"]
+
+
+def test_an_empty_stream_writes_an_empty_file(tmp_path, writer_context):
+    write(TextFileSink(tmp_path / "deep" / "out"), writer_context())
+    assert (tmp_path / "deep" / "out").read_text() == ""
+
+
+def test_existing_files(tmp_path, writer_context):
+    (tmp_path / "out").write_text("old")
+    with pytest.raises(OutputError, match="out exists already") as raised:
+        write(TextFileSink(tmp_path / "out"), writer_context(), "a")
+    assert "overwrite=True" in raised.value.hint
+    assert (tmp_path / "out").read_text() == "old"
+    write(TextFileSink(tmp_path / "out", overwrite=True), writer_context(), "a")
+    assert (tmp_path / "out").read_text() == "a\n"
+    with pytest.raises(OutputError, match="exists already"):
+        write(TextFileSink(tmp_path / "out"), writer_context(0, 2), "a")
+    write(TextFileSink(tmp_path / "out", overwrite=True), writer_context(0, 2), "a")
+    assert visible(tmp_path / "out") == ["1"]
+    with pytest.raises(OutputError, match="a folder has that name"):
+        write(TextFileSink(tmp_path / "out", overwrite=True), writer_context(), "a")
+
+
+@pytest.mark.parametrize("bounded", [True, False])
+@pytest.mark.parametrize("parallelism", [1, 2])
+def test_a_pipe_is_written_to_and_stays_one(tmp_path, writer_context, bounded, parallelism):
+    path = tmp_path / "pipe"
+    os.mkfifo(path)
+    reader = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+    sink = TextFileSink(path, overwrite=True)
+    for index in range(parallelism):
+        context = writer_context(index, parallelism, bounded=bounded, checkpointed=True)
+        write(sink, context, f"from {index}")
+    assert os.read(reader, 100).decode() == "from 0\nfrom 1\n"[: 7 * parallelism]
+    os.close(reader)
+    assert path.is_fifo() and list(tmp_path.iterdir()) == [path] and sink.target is None
+
+
+@pytest.mark.parametrize("folder", ["", "memory://"])
+@pytest.mark.parametrize("checkpoints", [0, 2])
+def test_a_file_that_came_while_the_job_ran_stays(tmp_path, writer_context, folder, checkpoints):
+    path = f"{folder or tmp_path}/{uuid.uuid4()}/out"
+    sink = TextFileSink(path)
+    writer = sink.create_writer(writer_context(checkpointed=checkpoints > 0))
+    for _ in range(1 + checkpoints):
+        writer.write_batch(RecordBatch.from_rows(["ours"]), 0)
+        writer.flush(False)
+    writer.flush(True)
+    results = writer.prepare_commit()
+    fs.write_anew(path, lambda file: file.write(b"theirs"))
+    with pytest.raises(OutputError, match="made by somebody else") as raised:
+        sink.create_committer().commit(results)
+    assert raised.value.suppresses_restarts
+    writer.close()
+    contents = []
+    for one in (path, raised.value.detail.rpartition(" ")[2]):
+        with fs.open_input(one) as file:
+            contents.append(file.read())
+    assert contents == [b"theirs", b"ours\n" * (1 + checkpoints)]
+
+
+def test_a_file_that_came_before_the_first_record_stays(tmp_path, writer_context):
+    writer = TextFileSink(tmp_path / "out").create_writer(writer_context(bounded=False))
+    (tmp_path / "out").write_text("theirs")
+    with pytest.raises(OutputError, match="exists already"):
+        writer.write_batch(RecordBatch.from_rows(["ours"]), 0)
+    writer.close()
+    assert (tmp_path / "out").read_text() == "theirs"
+
+
+def test_an_earlier_try_is_replaced(tmp_path, writer_context):
+    """A part of an endless job without checkpoints shows its file, and then the job restarts."""
+    for number in range(2):
+        context = writer_context()
+        context.has_run = number > 0
+        write(TextFileSink(tmp_path / "out"), context, number)
+    assert (tmp_path / "out").read_text() == "1\n"
+
+
+def test_files_of_more_subtasks_are_not_left_behind(tmp_path, writer_context):
+    for index in range(3):
+        write(TextFileSink(tmp_path / "out"), writer_context(index, 3), "old")
+    sink = TextFileSink(tmp_path / "out", overwrite=True)
+    for index in range(2):
+        write(sink, writer_context(index, 2), "new")
+    assert visible(tmp_path / "out") == ["1", "2"]
+
+
+class Job:
+    """A sink that is restored from its checkpoints, with any parallelism."""
+
+    def __init__(self, sink, **options):
+        self.sink = sink
+        self.options = {"checkpointed": True, **options}
+        self.state = []
+        self.checkpoint_id = None
+        self.writers = []
+        self.attempts = 0
+
+    def start(self, parallelism):
+        for writer in self.writers:
+            writer.close()
+        if self.checkpoint_id is not None:
+            self.sink.clean_up("job-sink", self.state, lambda _: False)
+        share = -(-len(self.state) // parallelism)
+        self.attempts += 1
+        self.writers = [
+            self.sink.create_writer(
+                self._context(index, parallelism), self.state[index * share : (index + 1) * share]
+            )
+            for index in range(parallelism)
+        ]
+
+    def _context(self, index, parallelism):
+        context = self.options["context"](
+            index,
+            parallelism,
+            attempt=f"{self.attempts}-{index}",
+            restored=self.checkpoint_id,
+            **{name: value for name, value in self.options.items() if name != "context"},
+        )
+        context.attempt_number, context.has_run = self.attempts - 1, self.attempts > 1
+        return context
+
+    def write(self, text):
+        for index, writer in enumerate(self.writers):
+            writer.write_batch(RecordBatch.from_rows([f"{text}{index}"]), 0)
+
+    def checkpoint(self, end=False):
+        for writer in self.writers:
+            writer.flush(end)
+        committables = [one for writer in self.writers for one in writer.prepare_commit()]
+        self.state = [one for writer in self.writers for one in writer.snapshot_state(1)]
+        self.checkpoint_id = (self.checkpoint_id or 0) + 1
+        assert not self.sink.create_committer().commit(committables)
+
+
+def text_below(path):
+    files = [path] if path.is_file() else sorted(path.iterdir())
+    return {file.name: file.read_text().split() for file in files}
+
+
+@pytest.mark.parametrize(
+    ("parallelism", "expected"),
+    [
+        ((1, 1, 1), {"out": ["a0", "b0", "c0"]}),
+        ((2, 2, 2), {"1": ["a0", "b0", "c0"], "2": ["a1", "b1", "c1"]}),
+        ((1, 2, 1), {"out": ["a0", "b0", "b1", "c0"]}),
+        ((2, 1, 2), {"1": ["a0", "a1", "b0", "c0"], "2": ["c1"]}),
+    ],
+)
+def test_what_attempts_wrote_is_joined(tmp_path, writer_context, parallelism, expected):
+    job = Job(TextFileSink(tmp_path / "out"), context=writer_context)
+    job.start(parallelism[0])
+    job.write("lost, before any checkpoint")
+    for letter, subtasks in zip("abc", parallelism, strict=True):
+        job.start(subtasks)
+        job.write(letter)
+        assert visible(tmp_path) == []
+        job.checkpoint(end=letter == "c")
+        if letter != "c":
+            job.write("lost")
+    for writer in job.writers:
+        writer.close()
+    assert text_below(tmp_path / "out") == expected
+    job.sink.clean_up("job-sink", [], lambda _: False)
+    assert visible(tmp_path) == ["out"] and not hidden(tmp_path)
+
+
+def start_from(state, path, writer_context):
+    """Another job's writer, from a checkpoint of the first one."""
+    context = writer_context(checkpointed=True, restored=1)
+    context.sink_id = f"{path.name}-sink"
+    return TextFileSink(path).create_writer(context, state)
+
+
+def test_jobs_start_from_one_checkpoint_as_often_as_they_like(tmp_path, writer_context):
+    first = Job(TextFileSink(tmp_path / "first"), context=writer_context)
+    first.start(1)
+    first.write("a")
+    first.checkpoint()
+    first.write("lost")
+    first.writers[0].close()
+    left = hidden(tmp_path)
+    for name in ("second", "third"):
+        writer = start_from(first.state, tmp_path / name, writer_context)
+        writer.write_batch(RecordBatch.from_rows(["b"]), 0)
+        writer.flush(True)
+        assert not TextFileSink(tmp_path / name).create_committer().commit(writer.prepare_commit())
+        writer.close()
+        assert (tmp_path / name).read_text() == "a0\nb\n"
+        assert hidden(tmp_path) == left
+
+
+def test_a_checkpoint_whose_results_are_gone_ends_the_job(tmp_path, writer_context):
+    first = Job(TextFileSink(tmp_path / "first"), context=writer_context)
+    first.start(1)
+    first.write("a")
+    first.checkpoint()
+    known = first.state
+    first.checkpoint(end=True)  # now the file has its name
+    with pytest.raises(
+        StateError, match=r"the checkpoint has in .*inprogress.* are gone"
+    ) as raised:
+        start_from(known, tmp_path / "second", writer_context)
+    assert raised.value.suppresses_restarts
+    assert visible(tmp_path) == ["first"] and not hidden(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("parallelism", "expected"),
+    [
+        ((1, 1), {"out": {"out": ["a0", "b0"]}}),
+        ((2, 2), {"out": {"1": ["a0", "b0"], "2": ["a1", "b1"]}}),
+        ((1, 2), {"out": {"out": ["a0"]}, "out.1-job": {"1": ["b0"], "2": ["b1"]}}),
+        ((2, 1), {"out": {"1": ["a0"], "2": ["a1"]}, "out.1-job": {"out.1-job": ["b0"]}}),
+    ],
+)
+def test_a_stream_without_an_end_is_cut_back(tmp_path, writer_context, parallelism, expected):
+    job = Job(TextFileSink(tmp_path / "out"), context=writer_context, bounded=False)
+    for _ in range(2):
+        job.start(parallelism[0])
+        job.write("a")
+    job.checkpoint()
+    job.write("lost")
+    zombies, job.writers = job.writers, []
+    for _ in range(2):
+        job.start(parallelism[1])
+        job.write("b")
+        for writer in zombies:
+            writer.write_batch(RecordBatch.from_rows(["late"]), 0)
+    for writer in [*job.writers, *zombies]:
+        writer.close()
+    assert {name: text_below(tmp_path / name) for name in visible(tmp_path)} == expected
+    assert not hidden(tmp_path)
+
+
+def test_other_jobs_go_on_in_files_of_their_own(tmp_path, writer_context):
+    first = Job(TextFileSink(tmp_path / "out"), context=writer_context, bounded=False)
+    first.start(1)
+    first.write("a")
+    first.checkpoint()
+    first.write("b")  # after the savepoint
+    expected = {"out": ["a0", "b0", "d0"]}
+    for job_id in ("second", "third"):
+        state = first.state
+        for attempt in range(2):  # a restart of that job goes on in its file
+            context = writer_context(checkpointed=True, bounded=False, restored=1 + attempt)
+            context.job_id, context.sink_id = job_id, f"{job_id}-sink"
+            writer = TextFileSink(tmp_path / "out").create_writer(context, state)
+            writer.write_batch(RecordBatch.from_rows([attempt]), 0)
+            writer.flush(False)
+            state = writer.snapshot_state(2)
+            writer.write_batch(RecordBatch.from_rows(["lost" if attempt == 0 else "kept"]), 0)
+            writer.close()
+        expected[f"out.1-{job_id}"] = ["0", "1", "kept"]
+    first.write("d")
+    first.writers[0].close()
+    found = {name: (tmp_path / name).read_text().split() for name in visible(tmp_path)}
+    assert found == expected
+
+
+def test_a_stream_without_an_end_needs_files_that_last(writer_context):
+    context = writer_context(bounded=False, checkpointed=True)
+    writer = TextFileSink(f"memory://{uuid.uuid4()}/out").create_writer(context)
+    with pytest.raises(OutputError, match="a stream without an end cannot be written to memory:"):
+        writer.flush(False)
+    writer.close()
+
+
+def test_where_open_files_can_be_lost_checkpoints_close_them(writer_context):
+    folder = f"memory://{uuid.uuid4()}"
+    job = Job(TextFileSink(f"{folder}/out"), context=writer_context)
+    job.start(1)
+    for letter in "abc":
+        job.write(letter)
+        job.checkpoint()
+    job.write("lost")
+    job.start(1)
+    job.write("d")
+    job.checkpoint(end=True)
+    job.sink.clean_up("job-sink", [], lambda _: False)
+    [info] = fs.list_files(folder)
+    assert fs.open_input(info.path).read() == b"a0\nb0\nc0\nd0\n"
+    assert fs.names(folder) == ["out"]
+
+
+def test_typed_text_looks_as_in_java(tmp_path, writer_context):
+    write(TextFileSink(tmp_path / "out"), writer_context(input_type=PAIR), ("a", 1))
+    assert (tmp_path / "out").read_text() == "(a,1)\n"
+
+
+def test_csv_of_rows(tmp_path, writer_context):
+    rows = [("a", 1), Row("b c", None), [1.5, True], "x"]
+    write(CsvFileSink(tmp_path / "out"), writer_context(), *rows)
+    assert (tmp_path / "out").read_text() == "a,1\nb c,\n1.5,True\nx\n"
+    typed = Types.TUPLE([Types.DOUBLE(), Types.BOOLEAN()])
+    sink = CsvFileSink(tmp_path / "typed", False, "|", ";")
+    write(sink, writer_context(input_type=typed), (1e10, True), (None, False))
+    assert (tmp_path / "typed").read_text() == "1.0E10;true|;false|"
+
+
+def test_csv_of_columns(tmp_path, writer_context):
+    columns = pa.record_batch([pa.array(["a", None, 'q"']), pa.array([1, 2, None])], ["f0", "f1"])
+    for part, expected in ((columns.slice(0, 2), "a,1\n,2\n"), (columns, 'a,1\n,2\nq",\n')):
+        batch = RecordBatch.from_columns(part, PAIR)
+        sink = CsvFileSink(tmp_path / "out", overwrite=True)
+        writer = sink.create_writer(writer_context(input_type=PAIR))
+        writer.write_batch(batch, 0)
+        writer.flush(True)
+        sink.create_committer().commit(writer.prepare_commit())
+        writer.close()
+        assert (tmp_path / "out").read_text() == expected
+
+
+def test_other_file_systems(writer_context):
+    import fsspec
+
+    memory = fsspec.filesystem("memory")
+    try:
+        write(TextFileSink("memory://out/x"), writer_context(), "a")
+        assert memory.cat("/out/x") == b"a\n"
+        assert memory.ls("/out", detail=False) == ["/out/x"]
+    finally:
+        memory.rm("/out", recursive=True)

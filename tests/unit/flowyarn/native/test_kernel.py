@@ -1,0 +1,144 @@
+"""What is compiled does the same as Python's code, which runs where it cannot be loaded."""
+
+from __future__ import annotations
+
+import copy
+import importlib.util
+import random
+from collections import namedtuple
+from dataclasses import dataclass
+from types import ModuleType
+from typing import Any
+
+import pytest
+
+from flowyarn.common.types import Row, RowKind
+from flowyarn.native import compiled
+from flowyarn.records import values
+
+pytestmark = pytest.mark.skipif(
+    compiled.kernel is None, reason=f"needs the compiled kernel: {compiled.missing}"
+)
+
+
+@dataclass
+class Reading:
+    sensor: Any
+    value: Any
+
+
+@dataclass(frozen=True)
+class Fixed:
+    sensor: Any
+    value: Any
+
+
+Pair = namedtuple("Pair", "left right")
+
+
+@pytest.fixture
+def in_python(monkeypatch: pytest.MonkeyPatch) -> Any:
+    """Imports a module of ours once more, as it is without the kernel."""
+
+    def load(name: str) -> ModuleType:
+        monkeypatch.setattr(compiled, "kernel", None)
+        spec = importlib.util.find_spec(name)
+        assert spec is not None and spec.loader is not None
+        module = importlib.util.module_from_spec(spec)
+        spec.loader.exec_module(module)
+        return module
+
+    return load
+
+
+def any_value(rng: random.Random, depth: int, seen: list[Any]) -> Any:
+    """A value like those of users, some parts of which occur several times."""
+    if depth == 0 or rng.random() < 0.3:
+        return rng.choice([1, "text", 2.5, None, True, b"bytes"])
+    if seen and rng.random() < 0.15:
+        return rng.choice(seen)
+    parts = [any_value(rng, depth - 1, seen) for _ in range(rng.randrange(4))]
+    two = (parts + [1, 2])[:2]
+    made = rng.choice(
+        [
+            lambda: parts,
+            lambda: tuple(parts),
+            lambda: {f"key {index}": part for index, part in enumerate(parts)},
+            lambda: {(1, "a"): parts},
+            lambda: {1, "a"},
+            lambda: Row(*parts),
+            lambda: Row(a=two[0], b=two[1]),
+            lambda: Reading(*two),
+            lambda: Fixed(*two),
+            lambda: Pair(*two),
+        ]
+    )()
+    seen.append(made)
+    return made
+
+
+def test_copies_are_those_of_python(in_python: Any) -> None:
+    python = in_python("flowyarn.records.values")
+    rng = random.Random(7)
+    for _ in range(400):
+        value = any_value(rng, 4, [])
+        copied, expected = values.own(value), python.own(value)
+        assert copied == expected == value
+        assert values.is_immutable(value) == python.is_immutable(value)
+        assert values.all_immutable([value, 1]) == python.all_immutable([value, 1])
+        # What is one part stays one, and nobody else has it.
+        own_parts, parts = (list(map(id, changing(one))) for one in (copied, value))
+        assert list(map(own_parts.index, own_parts)) == list(map(parts.index, parts))
+        assert not {*own_parts} & {*parts}
+
+
+def changing(value: Any) -> Any:
+    """Every part of a value that can change."""
+    if isinstance(value, dict | list | set | Row | Reading):
+        yield value
+    if isinstance(value, Reading | Fixed):
+        value = (value.sensor, value.value)
+    if isinstance(value, dict):
+        value = value.values()
+    if not isinstance(value, str | bytes) and hasattr(value, "__iter__"):
+        for part in value:
+            yield from changing(part)
+
+
+def result_of(function: Any, *arguments: Any) -> tuple[Any, str]:
+    """What a function gives, or raises, in words."""
+    try:
+        return None, repr(function(*arguments))
+    except Exception as error:
+        return type(error), str(error)
+
+
+def test_rows_are_those_of_python(in_python: Any) -> None:
+    python = in_python("flowyarn.common.types")
+    python.RowKind = RowKind
+
+    def rows(kind: Any) -> list[Any]:
+        class Named(kind):
+            label = "of the class"
+
+            def __init__(self, *values: Any, **named: Any) -> None:
+                super().__init__(*values, **named)
+                self.mine = "of the object"
+
+        named = kind(a=1, b=[2], index=3, as_dict=4)
+        return [named, kind(1, "a"), kind(), kind("a", "b")(5), Named(mine=1, label=2, other=3)]
+
+    steps = [
+        *[lambda row, name=name: getattr(row, name) for name in ("a", "b", "index", "label")],
+        *[lambda row, name=name: getattr(row, name) for name in ("mine", "other", "__x__")],
+        *[lambda row, at=at: row[at] for at in (0, -1, 9, "a", "x", slice(1, 3), None, 1.5)],
+        lambda row: callable(row.as_dict),
+        lambda row: (len(row), list(row), "a" in row, hash(row[0]), row.get_row_kind()),
+        lambda row: row.__setitem__(0, 7) or row,
+        lambda row: row.set_field_names(["x"]) or (row.x, row),
+        lambda row: (copy.copy(row), row == copy.copy(row), row == row[0:]),
+        lambda row: type(row)(1, a=2),
+    ]
+    for compiled_row, python_row in zip(rows(Row), rows(python.Row), strict=True):
+        for step in steps:
+            assert result_of(step, compiled_row) == result_of(step, python_row)

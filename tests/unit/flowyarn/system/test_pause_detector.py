@@ -1,0 +1,24 @@
+from __future__ import annotations
+
+from flowyarn.system.pause_detector import Standstill
+
+
+def test_who_stood_still_waits_for_an_answer_that_is_not_old_itself() -> None:
+    now_s, gaps = 0.0, [0.0, 100.0, 0.0]
+    asked = []
+
+    def ask() -> None:
+        """The machine sleeps again before the first answer comes."""
+        nonlocal now_s
+        asked.append(now_s)
+        now_s += gaps[len(asked)]
+        process.go_on()
+
+    process = Standstill(10, ask, lambda: now_s)
+    for _ in range(3):
+        now_s += 9
+        process.check()
+    assert asked == []
+    now_s = 40.0
+    process.check()
+    assert asked == [40.0, 140.0]

@@ -1,0 +1,99 @@
+import os
+import socket
+from pathlib import Path
+
+import pytest
+
+from flowyarn.client.discovery import find_standalone
+from flowyarn.errors import ClusterError
+from flowyarn.system import run_directory
+
+
+@pytest.fixture
+def home(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    for name in ("FLOW_PID_DIR", "FLOW_RUN_DIR"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setattr(run_directory, "_PATH_BYTES_MAX", 1000)
+    return tmp_path
+
+
+def test_it_is_its_owners_alone(home):
+    old = os.umask(0)
+    try:
+        path = run_directory.socket_path("rest", 8081)
+    finally:
+        os.umask(old)
+    assert path == home / ".flowyarn" / "run" / socket.gethostname() / "rest-8081.sock"
+    for folder in path.parents[:3]:
+        assert folder.stat().st_mode & 0o777 == 0o700
+    path.parent.chmod(0o777)
+    assert run_directory.run_folder().stat().st_mode & 0o777 == 0o700
+
+
+def test_who_only_looks_leaves_nothing(home, monkeypatch):
+    """A job's program in a container looks for a cluster, too."""
+    monkeypatch.setenv("FLOW_RUN_DIR", str(home / "named"))
+    assert find_standalone() is None
+    path = run_directory.socket_path("rest", 8081, make=False)
+    assert path.parent == home / "named" and not path.parent.exists()
+
+
+def test_it_may_be_named(home, monkeypatch):
+    monkeypatch.setenv("FLOW_RUN_DIR", str(home / "named"))
+    assert run_directory.run_folder() == home / "named"
+
+
+def test_a_link_in_its_place_is_refused(home, tmp_path):
+    (home / ".flowyarn" / "run").mkdir(parents=True)
+    (home / ".flowyarn" / "run" / socket.gethostname()).symlink_to("/tmp")
+    with pytest.raises(ClusterError, match="is not a folder of this user's"):
+        run_directory.run_folder()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_another_users_folder_is_refused(home):
+    os.chown(run_directory.run_folder(), 65534, 65534)
+    with pytest.raises(ClusterError, match="is not a folder of this user's"):
+        run_directory.run_folder()
+
+
+def test_without_a_usable_home_it_is_among_the_temporary_files(home, monkeypatch):
+    there = Path(f"/tmp/flowyarn-run-{os.getuid()}")
+    monkeypatch.setenv("HOME", "/proc/nowhere")
+    assert run_directory.run_folder() == there
+    monkeypatch.setenv("HOME", str(home))
+    monkeypatch.setattr(run_directory, "_PATH_BYTES_MAX", 20)
+    assert run_directory.run_folder() == there
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_a_home_in_which_others_can_exchange_it_is_not_used(home):
+    """HOME may be /tmp, or another user's, and that one has made `.flowyarn` there first."""
+    there = Path(f"/tmp/flowyarn-run-{os.getuid()}")
+    run_directory.run_folder()
+    os.chown(home / ".flowyarn", 65534, 65534)
+    assert run_directory.run_folder() == there
+    os.chown(home / ".flowyarn", 0, 0)
+    assert run_directory.run_folder() != there
+    home.chmod(0o777)
+    assert run_directory.run_folder() == there
+    home.chmod(0o1777)
+    assert run_directory.run_folder() != there
+
+
+def test_two_installations_do_not_meet(home, monkeypatch):
+    here = run_directory.installation_folder()
+    monkeypatch.setattr(run_directory, "__file__", "/opt/other/flowyarn/system/run_directory.py")
+    assert run_directory.installation_folder() not in (here, run_directory.run_folder())
+    monkeypatch.setenv("FLOW_PID_DIR", "/somewhere")
+    assert run_directory.installation_folder() == Path("/somewhere")
+
+
+def test_failed_calls_may_lie_elsewhere(home, monkeypatch):
+    """A container's path is too long for sockets, and all in it goes with the application."""
+    monkeypatch.setenv("FLOW_RUN_DIR", str(home / "run"))
+    assert run_directory.failed_calls_folder() == home / "run" / "failed-calls"
+    monkeypatch.setenv(run_directory.FAILED_CALLS_VARIABLE, str(home / "calls"))
+    assert run_directory.failed_calls_folder() == home / "calls"
+    assert run_directory.run_folder() == home / "run"

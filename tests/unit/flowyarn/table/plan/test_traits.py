@@ -1,0 +1,159 @@
+"""What relations promise of their records, and what tables with a primary key make of it."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from flowyarn.datastream import StreamExecutionEnvironment
+from flowyarn.table import ExplainDetail, StreamTableEnvironment
+from flowyarn.table.plan import joins, ordering, relations, row_windows
+from flowyarn.table.plan.relations import Relation
+from flowyarn.table.plan.traits import Needs
+from flowyarn.table.session.sink_planning import found_by
+from flowyarn.table.table_config import TableConfig
+
+COUNTS = "(SELECT k, COUNT(*) AS n FROM t GROUP BY k)"
+KNOWN = "(SELECT COALESCE(k, 0) AS k, COUNT(*) AS n FROM t GROUP BY COALESCE(k, 0))"
+BEST = "(SELECT * FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY k ORDER BY v DESC) AS p FROM t) \
+WHERE p = 1)"
+NEAR = """(SELECT a.ts AS x, b.ts AS y FROM t a JOIN t b
+ON a.ts BETWEEN b.ts - INTERVAL '1' HOUR AND b.ts)"""
+MINUTES = "TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' MINUTE))"
+
+
+@pytest.fixture(scope="module")
+def tables() -> StreamTableEnvironment:
+    env = StreamExecutionEnvironment.get_execution_environment()
+    env.set_parallelism(3)
+    made = StreamTableEnvironment.create(env)
+    columns = "id INT, k INT, v INT, ts TIMESTAMP(3), WATERMARK FOR ts AS ts"
+    made.execute_sql(f"CREATE TABLE t ({columns}) WITH ('connector' = 'datagen')")
+    return made
+
+
+@pytest.mark.parametrize(
+    ("query", "order", "keys"),
+    [
+        ("SELECT id, k FROM t", "{}", ""),  # rows come, and stay
+        (f"SELECT n, k FROM {COUNTS}", "{1}", "{1}"),
+        (f"SELECT n FROM {COUNTS}", "", ""),
+        (f"SELECT k, k AS again, n FROM {COUNTS}", "{0}, {1}", "{0}, {1}"),
+        (f"SELECT k + 1, n FROM {COUNTS}", "", ""),
+        ("SELECT COUNT(*) FROM t", "{}", "{}"),
+        (f"SELECT k, id FROM {BEST}", "{0}", "{0}"),
+        ("SELECT id FROM t ORDER BY v LIMIT 1", "{}", "{}"),
+        ("SELECT id FROM t ORDER BY v LIMIT 2", "{}", ""),
+        (f"SELECT a.k, b.k FROM {COUNTS} a JOIN {COUNTS} b ON a.k = b.k", "{0}, {1}", "{0}, {1}"),
+        (f"SELECT a.k, b.k FROM {COUNTS} a LEFT JOIN {COUNTS} b ON a.k = b.k", "{0}", "{0}"),
+        (f"SELECT a.k, b.k FROM {COUNTS} a RIGHT JOIN {COUNTS} b ON a.k = b.k", "{1}", "{1}"),
+        # NULL may be a key's value, or stand for a row that is not there.
+        (f"SELECT a.k, b.k FROM {COUNTS} a FULL JOIN {COUNTS} b ON a.k = b.k", "{0, 1}", ""),
+        (f"SELECT a.k, b.k FROM {KNOWN} a FULL JOIN {KNOWN} b ON a.k = b.k", "{0, 1}", "{0, 1}"),
+        (f"SELECT a.k, b.k FROM {COUNTS} a JOIN {COUNTS} b ON a.n = b.n", "", "{0, 1}"),
+        (f"SELECT id, n FROM t JOIN {COUNTS} c ON t.k = c.k", "", ""),
+        (f"SELECT k FROM {COUNTS} WHERE k IN (SELECT id FROM t)", "{0}", "{0}"),
+        (f"SELECT k, n FROM {COUNTS} UNION ALL SELECT k, n FROM {COUNTS}", "", ""),
+        (f"SELECT k, 1 FROM {COUNTS} UNION ALL SELECT k, 2 FROM {COUNTS}", "{0, 1}", "{0, 1}"),
+        (f"SELECT k, 1.0 FROM {COUNTS} UNION ALL SELECT k, 1.00 FROM {COUNTS}", "", ""),
+        (f"SELECT window_start, k, COUNT(*) FROM {MINUTES} GROUP BY window_start, window_end, k",
+         "{}", ""),
+    ],
+)  # fmt: skip
+def test_what_relations_promise(
+    tables: StreamTableEnvironment, query: str, order: str, keys: str
+) -> None:
+    assert str(tables.sql_query(query)._relation.traits) == f"order=[{order}], keys=[{keys}]"
+
+
+@pytest.mark.parametrize(
+    ("query", "times"),
+    [
+        (f"SELECT * FROM {NEAR}", {0, 1}),
+        ("SELECT a.ts, b.ts FROM t a JOIN t b ON a.k = b.k AND a.ts = b.ts", {0, 1}),
+        (f"SELECT x, y, COUNT(*) OVER (ORDER BY y) FROM {NEAR}", {1}),
+        (f"SELECT * FROM {NEAR} ORDER BY x", {0}),
+        (f"SELECT y, x, ROW_NUMBER() OVER (ORDER BY x) FROM {NEAR}", {1}),
+        (f"SELECT y, x, ts FROM {NEAR} JOIN t ON y = ts", {0, 2}),
+    ],
+)
+def test_rows_that_wait_for_a_time_are_late_by_others(
+    tables: StreamTableEnvironment, query: str, times: set[int]
+) -> None:
+    assert set(tables.sql_query(query)._relation.times) == times
+
+
+@pytest.mark.parametrize(
+    ("query", "key", "materializes", "by"),
+    [
+        ("SELECT 'all', COUNT(*) FROM t", [0], False, {0}),
+        (f"SELECT k, n FROM {COUNTS}", [0], False, {0}),
+        (f"SELECT k, n FROM {COUNTS}", [0, 1], False, {0, 1}),  # the old n is taken back
+        (f"SELECT k, n FROM {COUNTS}", [1], True, {1}),
+        (f"SELECT id, k FROM {BEST}", [0, 1], False, {0, 1}),
+        (f"SELECT id, k FROM {BEST}", [0], True, {0}),
+        ("SELECT id, k FROM t", [0], False, None),
+    ],
+)
+def test_a_table_keeps_rows_only_where_its_key_does_not_tell_them_apart(
+    tables: StreamTableEnvironment, query: str, key: list[int], materializes: bool, by: set[int]
+) -> None:
+    written = found_by(TableConfig().settings, tables.sql_query(query)._relation, key)
+    assert isinstance(written.rows, ordering.Upserts) is materializes
+    assert written.needs == Needs(by and frozenset(by)) and written.keys == key
+
+
+def test_each_relation_states_its_own_traits() -> None:
+    found = [
+        one for module in (relations, joins, ordering, row_windows) for one in vars(module).values()
+    ]
+    kinds = {one for one in found if isinstance(one, type) and issubclass(one, Relation)}
+    stated = [one for one in kinds if not one.__subclasses__()]
+    assert len(stated) > 15
+    assert [one.__name__ for one in stated if "traits" not in vars(one)] == []
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT 'all', SUM(v) FROM t",
+        "SELECT n + 1, COUNT(*) FROM (SELECT COUNT(*) AS n FROM t UNION ALL "
+        f"SELECT n FROM {COUNTS}) GROUP BY n + 1",
+        "SELECT COALESCE(k, 0), SUM(v) FROM t GROUP BY ROLLUP (k)",
+        f"SELECT a.n, b.n FROM (SELECT COUNT(*) AS n FROM t) a, {COUNTS} b",
+        "SELECT id + 1 FROM (SELECT * FROM t ORDER BY v LIMIT 3)",
+    ],
+)
+def test_no_row_is_dealt_out(tables: StreamTableEnvironment, query: str) -> None:
+    """Changes that go to another subtask than those before them overtake them."""
+    plan = tables.sql_query(query).explain(ExplainDetail.JSON_EXECUTION_PLAN)
+    nodes = json.loads(plan.partition("== Physical Execution Plan ==")[2])["nodes"]
+    for node in nodes:
+        strategies = {one["ship_strategy"] for one in node.get("predecessors", ())}
+        assert node["parallelism"] == 1 or strategies <= {"FORWARD", "HASH"}, node["type"]
+    assert len(nodes) > 3
+
+
+def test_tables_with_other_keys_share_what_they_are_made_of() -> None:
+    env = StreamExecutionEnvironment.get_execution_environment()
+    tables = StreamTableEnvironment.create(env)
+    tables.execute_sql("CREATE TABLE t (k INT NOT NULL) WITH ('connector' = 'datagen')")
+    tables.execute_sql(f"CREATE VIEW counts AS SELECT k, n FROM {COUNTS}")
+    keys = {"one": "k", "two": "k, n", "three": "n"}
+    for name, key in keys.items():
+        columns = f"k INT, n BIGINT, PRIMARY KEY ({key}) NOT ENFORCED"
+        tables.execute_sql(f"CREATE TABLE {name} ({columns}) WITH ('connector' = 'blackhole')")
+    inserts = tables.create_statement_set()
+    for name in keys:
+        inserts.add_insert_sql(f"INSERT INTO {name} SELECT * FROM counts")
+    inserts.attach_as_datastream()
+    kinds = [one["type"] for one in json.loads(env.get_execution_plan())["nodes"]]
+    assert kinds.count("GroupAggregate") == 1 and kinds.count("Upserts") == 1
+
+
+def test_a_union_may_have_null_where_one_part_may(tables: StreamTableEnvironment) -> None:
+    for parts in (("COUNT(*)", "MIN(k)"), ("MIN(k)", "COUNT(*)")):
+        query = " UNION ALL ".join([f"SELECT {part} FROM t" for part in parts])
+        (field,) = tables.sql_query(query)._relation.fields
+        assert field.data_type.nullable

@@ -1,0 +1,70 @@
+from __future__ import annotations
+
+import math
+from operator import itemgetter
+from typing import Any
+
+import pytest
+
+from flowyarn.table import StreamTableEnvironment
+from flowyarn.table.plan.traits import holds_for
+from flowyarn.table.runtime.operators.changelog import (
+    DELETE,
+    INSERT,
+    UPDATE_AFTER,
+    UPDATE_BEFORE,
+    Changes,
+)
+from flowyarn.table.runtime.operators.upserts import RowsOfKey
+from flowyarn.testing import OperatorHarness
+
+LATEST = """(SELECT id, customer, price FROM (
+    SELECT *, ROW_NUMBER() OVER (PARTITION BY id ORDER BY p DESC) AS n FROM orders) WHERE n = 1)"""
+
+
+@pytest.mark.parametrize(
+    ("query", "key", "expected"),
+    [
+        ("SELECT id, price FROM orders", [0], True),  # rows do not change
+        ("SELECT customer, COUNT(*) FROM orders GROUP BY customer", [0], True),
+        ("SELECT CAST(customer AS BIGINT), COUNT(*) FROM orders GROUP BY customer", [0], True),
+        ("SELECT MOD(customer, 9), COUNT(*) FROM orders GROUP BY customer", [0], False),
+        ("SELECT customer, id, COUNT(*) FROM orders GROUP BY customer, id", [0], False),
+        ("SELECT customer, id, COUNT(*) FROM orders GROUP BY customer, id", [1, 0], True),
+        ("SELECT COUNT(*) FROM orders", [0], True),
+        (f"SELECT * FROM {LATEST}", [0], True),
+        (f"SELECT * FROM {LATEST}", [1], False),
+        (f"SELECT o.id, c.name FROM {LATEST} o JOIN customers c ON o.customer = c.id", [0], False),
+        (f"SELECT o.id, c.name FROM {LATEST} o LEFT JOIN customers c ON o.id = c.id", [0], True),
+        (f"SELECT c.id, c.name FROM {LATEST} o JOIN customers c ON o.id = c.id", [0], True),
+        (f"SELECT * FROM {LATEST} UNION ALL SELECT * FROM {LATEST}", [0], False),
+    ],
+)
+def test_whether_one_subtask_tells_the_changes_of_a_key(
+    query: str, key: list[int], expected: bool
+) -> None:
+    tables = StreamTableEnvironment.create()
+    made = "WITH ('connector' = 'datagen')"
+    tables.execute_sql(
+        f"CREATE TABLE orders (id INT, customer INT, price INT, p AS PROCTIME()) {made}"
+    )
+    tables.execute_sql(f"CREATE TABLE customers (id INT, name STRING) {made}")
+    assert holds_for(tables.sql_query(query)._relation.traits.order, key) is expected
+
+
+def test_the_end_of_a_row_may_come_after_the_next_row() -> None:
+    changes = Changes(given=True, made=True, by=(0,))
+    old, new = (1, "old", math.nan), (1, "new", 2.0)
+    steps: list[tuple[tuple[Any, ...], int, list[Any]]] = [
+        (old, INSERT, [(*old, INSERT)]),
+        (new, INSERT, [(*new, UPDATE_AFTER)]),
+        ((1, "old", float("nan")), DELETE, []),
+        ((1, "forgotten", 0.0), DELETE, []),
+        (new, UPDATE_BEFORE, [(*new, DELETE)]),
+        (new, UPDATE_AFTER, [(*new, INSERT)]),
+    ]
+    with OperatorHarness.keyed_process(RowsOfKey(changes), itemgetter(0)) as harness:
+        for row, kind, expected in steps:
+            before = len(harness.records)
+            harness.one((*row, kind))
+            assert repr(harness.records[before:]) == repr(expected)

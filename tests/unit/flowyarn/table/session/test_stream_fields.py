@@ -1,0 +1,74 @@
+"""Which fields of a stream a table's columns are."""
+
+import pytest
+
+from flowyarn.errors import ProgramError
+from flowyarn.records.data_types import DataTypes, RowField
+from flowyarn.table.expressions import col, lit
+from flowyarn.table.session.stream_fields import stream_columns
+from flowyarn.table.sql.unparse import written
+
+FIELDS = [
+    RowField("a", DataTypes.STRING()),
+    RowField("b", DataTypes.INT()),
+    RowField("ts", DataTypes.BIGINT()),
+]
+VALUE = [RowField("f0", DataTypes.INT())]
+
+
+def columns(fields, *given):
+    made = stream_columns(fields, given, is_composite=fields is FIELDS)
+    return [f"{one.name} {written(one.expression).replace('`', '')}" for one in made]
+
+
+@pytest.mark.parametrize(
+    ("given", "found"),
+    [
+        ([col("b"), col("a")], ["b b", "a a"]),
+        ([col("b").alias("a"), col("a").alias("b"), col("a")], None),
+        ([col("b").alias("a"), col("a").alias("b")], ["a b", "b a"]),
+        ([col("a"), col("ts").rowtime], ["a a", "ts $timestamp"]),
+        ([col("t").rowtime, col("p").proctime, col("b")], ["t $timestamp", "p PROCTIME()", "b b"]),
+        ([col("ts").rowtime.alias("at"), col("b")], ["at $timestamp", "b b"]),
+        ([col("x"), col("y")], ["x a", "y b"]),
+        ([col("x"), col("y"), col("z").rowtime], ["x a", "y b", "z $timestamp"]),
+        ([col("x"), col("y"), col("z"), col("t").rowtime], ["x a", "y b", "z ts", "t $timestamp"]),
+        # The name of a time alone does not say that fields are found by name.
+        ([col("x"), col("ts").rowtime], None),
+        ([col("x"), col("y"), col("ts").rowtime], ["x a", "y b", "ts $timestamp"]),
+    ],
+)
+def test_fields_are_found_by_name_or_renamed_in_order(given, found):
+    if found is None:
+        with pytest.raises(ProgramError):
+            columns(FIELDS, *given)
+    else:
+        assert columns(FIELDS, *given) == found
+
+
+def test_a_value_has_any_name():
+    given = col("t").rowtime, col("n"), col("p").proctime
+    assert columns(VALUE, *given) == ["t $timestamp", "n f0", "p PROCTIME()"]
+    with pytest.raises(ProgramError, match="no field for 'm'"):
+        columns(VALUE, col("n"), col("m"))
+
+
+@pytest.mark.parametrize(
+    ("given", "message"),
+    [
+        ([col("a"), col("x")], "no field 'x'"),
+        ([col("aa").alias("x")], "no field 'aa'.*did you mean a"),
+        ([col("w"), col("x"), col("y"), col("z")], "no field for 'z'"),
+        ([col("a").rowtime, col("b")], "'a', which is STRING and no time"),
+        ([col("a"), col("ts").proctime], "would replace the field 'ts'"),
+        ([col("x"), col("p").proctime], "would replace the field 'b'"),
+        ([col("a"), col("x").rowtime.alias("y")], "no field 'x'"),
+        ([col("a"), col("a")], "several columns are called 'a'"),
+        ([col("a"), col("r").rowtime, col("s").rowtime], "one event time at most"),
+        ([col("a") + lit(1)], "one of its fields, or a time"),
+        ([col("*")], "one of its fields, or a time"),
+    ],
+)
+def test_what_is_wrong_with_fields_is_said(given, message):
+    with pytest.raises(ProgramError, match=f"(?s){message}"):
+        columns(FIELDS, *given)

@@ -1,0 +1,70 @@
+"""How a jobs.yaml is read, and what is said of one that is wrong."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from flowyarn.errors import ConfigurationError
+from flowyarn.tools.apply.manifest import JobSpec, read_manifest
+
+
+def test_a_folder_of_jobs(tmp_path: Path) -> None:
+    (tmp_path / "jobs.yaml").write_text(
+        "target: yarn-session\n"
+        "configuration: {execution.checkpointing.interval: 10s, state: {backend.type: rocksdb}}\n"
+        "jobs:\n"
+        "  totals: totals.sql\n"
+        "  visits:\n"
+        "    program: visits.py\n"
+        "    args: [--page, /, 7]\n"
+        "    parallelism: 4\n"
+        "    upgradeMode: stateless\n"
+        "    allowNonRestoredState: true\n"
+        "    configuration: {execution.checkpointing.interval: 1s}\n"
+    )
+    manifest = read_manifest(tmp_path)
+    common = {"execution.checkpointing.interval": "10s", "state.backend.type": "rocksdb"}
+    assert (manifest.name, manifest.target) == (tmp_path.name, "yarn-session")
+    assert manifest.jobs == (
+        JobSpec(name="totals", program="totals.sql", configuration=common),
+        JobSpec(
+            name="visits",
+            program="visits.py",
+            args=("--page", "/", "7"),
+            parallelism=4,
+            upgrade_mode="stateless",
+            allow_non_restored_state=True,
+            configuration={**common, "execution.checkpointing.interval": "1s"},
+        ),
+    )
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("", "`key: value` was expected"),
+        ("name: shop", "line 1: `jobs` is missing"),
+        ("jobs:\n  a: a.py\n  a: b.py", "line 3: 'a' stands here twice"),
+        ("jobs:\n  a:\n    program: a.py\n    paralelism: 3", "line 4: there is no 'paralelism'"),
+        ("jobs:\n  a:\n    program: a.py\n    parallelism: 0", "line 4: '0' is no whole number"),
+        ("jobs:\n  a:\n    program: a.py\n    state: paused", "line 4: 'paused' is none of"),
+        ("jobs:\n  a:\n    args: [1]", "line 2: a: one of `program` and `pyModule`"),
+        ("jobs: [a.py]", "line 1: `key: value` was expected"),
+        ("jobs: {a: [", "line 1: this is not YAML"),
+        ("configuration: {execution.checkpointing.intervall: 1s}\njobs: {a: a.py}", "intervall"),
+    ],
+)
+def test_what_is_wrong_is_said_with_its_line(tmp_path: Path, text: str, error: str) -> None:
+    (tmp_path / "jobs.yaml").write_text(text)
+    with pytest.raises(ConfigurationError) as raised:
+        read_manifest(tmp_path)
+    assert error in raised.value.message
+    assert "jobs.yaml" in raised.value.message
+
+
+def test_a_folder_without_jobs(tmp_path: Path) -> None:
+    with pytest.raises(ConfigurationError, match=r"jobs.yaml cannot be read") as raised:
+        read_manifest(tmp_path)
+    assert raised.value.hint is not None

@@ -1,0 +1,112 @@
+"""What `flow apply` decides to do, by what the folder has and what the cluster runs."""
+
+from __future__ import annotations
+
+import pytest
+
+from flowyarn.common.job_status import JobStatus
+from flowyarn.errors import ClusterError
+from flowyarn.tools.apply.manifest import JobSpec
+from flowyarn.tools.apply.plan import Action, Found, Wanted, decide
+from flowyarn.tools.apply.versions import Version
+
+ONE = Version("program 1", "options 1", "environment 1")
+TWO = Version("program 2", "options 1", "environment 1")
+THREE = Version("program 2", "options 2", "environment 1")
+
+
+def wanted(version: Version = ONE, **fields: object) -> Wanted:
+    return Wanted(JobSpec(name="job", program="job.py", **fields), version)  # type: ignore[arg-type]
+
+
+def found(
+    status: JobStatus, version: Version = ONE, kept: str | None = None, start_ms: int = 1
+) -> Found:
+    return Found("job", f"id {start_ms}", version, status, start_ms, kept)
+
+
+@pytest.mark.parametrize(
+    ("there", "action", "why", "begins_from"),
+    [
+        ([], Action.START, "new", None),
+        ([found(JobStatus.RUNNING)], Action.KEEP, "unchanged", None),
+        ([found(JobStatus.RESTARTING)], Action.KEEP, "unchanged", None),
+        ([found(JobStatus.RUNNING, TWO)], Action.UPGRADE, "program has changed", None),
+        (
+            [found(JobStatus.RUNNING, THREE)],
+            Action.UPGRADE,
+            "program and options have changed",
+            None,
+        ),
+        ([found(JobStatus.FINISHED)], Action.KEEP, "finished", None),
+        (
+            [found(JobStatus.FINISHED, TWO)],
+            Action.START,
+            "finished, and changed since then",
+            None,
+        ),
+        (
+            [found(JobStatus.FINISHED, kept="savepoint")],
+            Action.START,
+            "was stopped; it goes on",
+            "savepoint",
+        ),
+        (
+            [found(JobStatus.FAILED, kept="chk-7")],
+            Action.START,
+            "was failed; it goes on",
+            "chk-7",
+        ),
+        ([found(JobStatus.CANCELED)], Action.START, "was canceled; it begins anew", None),
+        (
+            [found(JobStatus.FINISHED, kept="old"), found(JobStatus.RUNNING, start_ms=2)],
+            Action.KEEP,
+            "unchanged",
+            None,
+        ),
+        (
+            [
+                found(JobStatus.FINISHED, kept="old"),
+                found(JobStatus.FINISHED, kept="new", start_ms=2),
+            ],
+            Action.START,
+            "was stopped; it goes on",
+            "new",
+        ),
+    ],
+)
+def test_a_job_of_the_folder(
+    there: list[Found], action: Action, why: str, begins_from: str | None
+) -> None:
+    (change,) = decide([wanted()], there)
+    assert (change.action, change.why, change.begins_from) == (action, why, begins_from)
+
+
+def test_a_new_job_begins_where_the_folder_says() -> None:
+    (change,) = decide([wanted(initial_savepoint_path="first")], [])
+    assert change.begins_from == "first"
+
+
+def test_without_state_a_job_begins_anew() -> None:
+    (change,) = decide([wanted(upgrade_mode="stateless")], [found(JobStatus.FAILED, kept="chk-7")])
+    assert (change.why, change.begins_from) == ("was failed; it begins anew", None)
+
+
+def test_a_suspended_job_is_stopped_and_stays_so() -> None:
+    running = found(JobStatus.RUNNING)
+    (change,) = decide([wanted(state="suspended")], [running])
+    assert (change.action, change.job) == (Action.STOP, running)
+    (change,) = decide([wanted(state="suspended")], [found(JobStatus.FINISHED, kept="savepoint")])
+    assert change.action is Action.KEEP
+
+
+def test_jobs_that_left_the_folder_are_stopped_only_if_asked_for() -> None:
+    running = found(JobStatus.RUNNING)
+    assert [one.action for one in decide([], [running])] == [Action.KEEP]
+    assert [one.action for one in decide([], [running], prune=True)] == [Action.STOP]
+    assert decide([], [found(JobStatus.FINISHED, kept="savepoint")], prune=True) == []
+
+
+def test_two_jobs_for_one_entry_are_refused() -> None:
+    with pytest.raises(ClusterError, match="2 jobs run for job"):
+        decide([wanted()], [found(JobStatus.RUNNING), found(JobStatus.RUNNING, start_ms=2)])

@@ -1,0 +1,134 @@
+"""`flow apply` while things go wrong: the old version goes on, and nothing is forgotten."""
+
+from __future__ import annotations
+
+import io
+import json
+import signal
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from flowyarn.client.job_client import RestJobClient
+from flowyarn.common.job_status import JobStatus
+from flowyarn.errors import ClusterError
+from flowyarn.tools.apply.discovery import found_jobs, mark
+from flowyarn.tools.apply.manifest import JobSpec
+from flowyarn.tools.apply.upgrades import Upgrades
+from flowyarn.tools.apply.versions import Version
+from flowyarn.tools.launch import Submission
+from flowyarn_engine.graph.job_file import write_job
+from flowyarn_engine.graph.job_graph_pb2 import JobGraph
+
+VERSION = Version("program", "options", "environment")
+SPEC = JobSpec(name="job", program="job.py")
+
+
+class Cluster:
+    """Answers as a JobManager whose jobs never complete a checkpoint."""
+
+    def __init__(self) -> None:
+        self.submitted: list[JobGraph] = []
+        self.states: dict[str, str] = {}
+        self.checkpoints_begun = 0
+
+    def submit(self, graph: bytes, blobs: dict[str, bytes]) -> None:
+        self.submitted.append(JobGraph.FromString(graph))
+
+    def get(self, path: str) -> Any:
+        if path == "/jobs/overview":
+            return {
+                "jobs": [
+                    {
+                        "jid": graph.job_id,
+                        "state": self.states[graph.job_id],
+                        "start-time": number,
+                        "applied": json.loads(graph.configuration["$internal.applied"]),
+                    }
+                    for number, graph in enumerate(self.submitted)
+                ]
+            }
+        if path.endswith("/config"):
+            return {"interval": 1000}
+        if path.endswith("/checkpoints"):
+            return {
+                "counts": {"completed": 0, "in_progress": 0},
+                "latest": {"savepoint": None, "completed": None},
+            }
+        return {"status": {"id": "COMPLETED"}, "operation": {"location": "/savepoint-1"}}
+
+    def post(self, path: str, body: Any = None) -> Any:
+        if path.endswith("/job-file"):
+            file = io.BytesIO()
+            write_job(file, submission().graph, {})
+            return SimpleNamespace(body=file.getvalue())
+        self.checkpoints_begun += path.endswith("/checkpoints")
+        return SimpleNamespace(json=lambda: {"request-id": "1"})
+
+
+def submission() -> Submission:
+    graph = JobGraph(name="job")
+    mark(graph, "shop", SPEC, VERSION)
+    return Submission(graph, {})
+
+
+def upgrades_of(cluster: Any, sleep: Any = lambda seconds: None) -> Upgrades:
+    return Upgrades(cluster, timeout_s=20, say=lambda line: None, sleep=sleep)
+
+
+def runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    progress = SimpleNamespace(
+        status=JobStatus.RUNNING,
+        restarts=0,
+        vertices=[SimpleNamespace(status="RUNNING")],
+        waiting="",
+    )
+    monkeypatch.setattr(RestJobClient, "progress", lambda self: progress)
+
+
+def test_a_job_whose_checkpoints_fail_does_not_come_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    runs(monkeypatch)
+    cluster = Cluster()
+    monkeypatch.setattr(Upgrades, "_cancel", lambda self, job_id: None)
+    with pytest.raises(ClusterError, match="did not come up within 20 s"):
+        upgrades_of(cluster).start("job", submission(), None)
+    assert 1 < cluster.checkpoints_begun < 10
+
+
+def test_who_gives_up_waiting_leaves_the_old_version(monkeypatch: pytest.MonkeyPatch) -> None:
+    runs(monkeypatch)
+    cluster = Cluster()
+    monkeypatch.setattr(Upgrades, "_cancel", lambda self, job_id: None)
+
+    def interrupted(seconds: float) -> None:
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        upgrades_of(cluster, interrupted).upgrade("job", submission(), "0" * 32)
+    new, again = cluster.submitted
+    assert new.savepoint_path == again.savepoint_path == "/savepoint-1"
+
+
+def test_a_command_that_is_ended_during_the_stop_starts_the_old_version_again() -> None:
+    class Terminating(Cluster):
+        def post(self, path: str, body: Any = None) -> Any:
+            if path.endswith("/stop"):
+                signal.raise_signal(signal.SIGTERM)
+            return super().post(path, body)
+
+    cluster, new = Terminating(), submission()
+    new.graph.name = "new"
+    with pytest.raises(KeyboardInterrupt):
+        upgrades_of(cluster).upgrade("job", new, "0" * 32)
+    [again] = cluster.submitted
+    assert (again.name, again.savepoint_path) == ("job", "/savepoint-1")
+
+
+def test_a_job_that_never_came_up_is_still_where_it_began() -> None:
+    """Whoever ended `flow apply` by force, or a cluster that died, must not cost the state."""
+    cluster = Cluster()
+    upgrades_of(cluster)._submit(submission(), "/savepoint-1")
+    cluster.states[cluster.submitted[0].job_id] = "CANCELED"
+    [found] = found_jobs(cluster, "shop")  # type: ignore[arg-type]
+    assert found.kept == "/savepoint-1"

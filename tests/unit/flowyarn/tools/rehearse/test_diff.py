@@ -1,0 +1,65 @@
+"""Rows of a new version against those of the old one: noise is no change."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from typing import Any
+
+import pytest
+
+from flowyarn.common import Row
+from flowyarn.records.literals import plain
+from flowyarn.tools.rehearse.diff import Differences
+
+
+def lines(*rows: Any) -> list[str]:
+    return [repr(plain(row)) for row in rows]
+
+
+def told(old: list[str], again: list[str], new: list[str], *by: str) -> str:
+    return "\n".join(Differences([old, again, new], by).describe("sink"))
+
+
+def test_rows_about_the_same_are_shown_together() -> None:
+    old = lines({"shop": "a", "sales": 1}, {"shop": "b", "sales": 2}, {"shop": "c", "sales": 3})
+    new = lines({"shop": "a", "sales": 1}, {"shop": "b", "sales": 5}, {"shop": "d", "sales": 3})
+    text = told(old, old, new, "shop")
+    assert text.startswith("sink: 1 rows as before, 1 changed, 1 gone, 1 new")
+    assert "  shop 'b'\n    - {'sales': 2, 'shop': 'b'}\n    + {'sales': 5, 'shop': 'b'}" in text
+    assert told(old, old, new).startswith("sink: 1 rows as before, 0 changed, 2 gone, 2 new")
+
+
+@pytest.mark.parametrize(
+    "row",
+    [{"at": 7, "n": 1}, Row(at=7, n=1), '{"at": 7, "n": 1}', b'{"at": 7, "n": 1}'],
+    ids=["dict", "Row", "text", "bytes"],
+)
+def test_fields_of_all_kinds_of_rows(row: Any) -> None:
+    assert "  at 7" in told(lines(row), lines(row), [], "at")
+
+
+def test_rows_without_names_have_numbers() -> None:
+    for row in ((7, 1), [7, 1], Row(7, 1)):
+        assert "  0 7" in told(lines(row), lines(row), [], "0")
+
+
+def test_what_differs_in_the_old_version_is_noise() -> None:
+    old, again, new = (lines(("a", 1), ("now", time)) for time in (1, 2, 3))
+    assert not Differences([old, again, new], ["0"])
+    text = told(old, again, new)
+    assert "2 rows differ between two runs of the old version: --by FIELDS" in text
+
+
+def test_fields_that_no_row_has() -> None:
+    assert Differences([lines({"a": 1}), lines({"a": 1}), []], ["a", "b"]).met == {"a"}
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_no_row_is_counted_twice(seed: int) -> None:
+    rng = random.Random(seed)
+    old, new = ([(rng.randrange(5), rng.randrange(3)) for _ in range(20)] for _ in range(2))
+    found = Differences([lines(*old), lines(*old), lines(*new)], ["0"])
+    gone, came = (sum(map(len, rows.values())) for rows in (found.gone, found.came))
+    assert found.same == (Counter(old) & Counter(new)).total()
+    assert found.same + gone == found.same + came == 20

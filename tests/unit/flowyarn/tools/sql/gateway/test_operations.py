@@ -1,0 +1,73 @@
+"""A statement of the SQL gateway, while its clients cancel it, or ask twice."""
+
+from __future__ import annotations
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from deadline import DEADLINE_S
+
+from flowyarn.common.types import Row
+from flowyarn.errors import SqlError
+from flowyarn.records.data_types import DataTypes, RowField
+from flowyarn.table import TableResult
+from flowyarn.tools.sql.gateway.operations import CANCELED, CLOSED, Operation
+
+FIELDS = [RowField("n", DataTypes.INT())]
+
+
+def test_a_statement_that_was_cancelled_in_the_queue_is_not_carried_out() -> None:
+    before, ran = threading.Event(), threading.Event()
+
+    def execute() -> TableResult:
+        ran.set()
+        return TableResult()
+
+    operation = Operation(execute, is_query=False, after=before)
+    operation.end(CANCELED)
+    before.set()
+    assert operation.carried_out.wait(DEADLINE_S), "the next statement may begin"
+    assert not ran.is_set()
+    assert operation.status == CANCELED
+
+
+def test_a_page_that_two_requests_wait_for_is_given_to_both() -> None:
+    """A client whose request takes long may send it once more."""
+    goes_on = threading.Event()
+
+    def rows():
+        goes_on.wait()
+        yield Row(1)
+        gone_on.wait()
+        yield Row(2)
+
+    gone_on = threading.Event()
+    operation = Operation(lambda: TableResult(FIELDS, rows()), is_query=True)
+    with ThreadPoolExecutor(2) as threads:
+        asked = [threads.submit(operation.page, 0) for _ in range(2)]
+        goes_on.set()
+        first, second = (one.result(DEADLINE_S) for one in asked)
+    assert first is second
+    gone_on.set()
+
+
+def test_a_cancelled_query_does_not_seem_complete() -> None:
+    operation = Operation(
+        lambda: TableResult(FIELDS, iter(Row(n) for n in range(9))), is_query=True
+    )
+    assert operation.page(0).fields is not None
+    operation.end(CLOSED)
+    with pytest.raises(SqlError, match="closed before its end"):
+        operation.page(1)
+
+
+def test_who_waits_for_a_statement_hears_that_it_was_cancelled() -> None:
+    never = threading.Event()
+    operation = Operation(TableResult, is_query=False, after=never)
+    with ThreadPoolExecutor(1) as threads:
+        waits = threads.submit(operation.wait)
+        operation.end(CANCELED)
+        with pytest.raises(SqlError, match="cancel"):
+            waits.result(DEADLINE_S)
+    never.set()

@@ -1,0 +1,161 @@
+"""From a command line to what the child process is told."""
+
+import json
+
+import pytest
+
+from flowyarn.cli.main import flow
+from flowyarn.datastream.context import ContextEnvironment
+from flowyarn.system.run_directory import installation_folder
+from flowyarn.tools import launch
+
+
+@pytest.fixture
+def told(monkeypatch, tmp_path):
+    """Run a command line; what the child would have been told."""
+    monkeypatch.chdir(tmp_path)
+    for name in ("job.py", "a.py", "b.zip", "c", "d.py", "x.zip", "y.zip"):
+        (tmp_path / name).touch()
+    calls = []
+
+    def run_program(program, arguments, *, context_json, **said):
+        calls.append((program, list(arguments), ContextEnvironment.from_json(context_json), said))
+        return 7
+
+    monkeypatch.setattr(launch, "run_program", run_program)
+    monkeypatch.setattr(launch, "check_interpreter", lambda python: None)
+    monkeypatch.setattr(
+        launch, "install_requirements", lambda file, packages, interpreter: f"/{file}/{packages}"
+    )
+
+    def told(line):
+        assert flow(line.split()) == 7
+        return calls.pop()
+
+    return told
+
+
+def test_without_a_cluster_the_job_is_embedded(told):
+    program, arguments, context, said = told("run job.py")
+    assert program.target.endswith("job.py") and arguments == []
+    assert context.target == "local" and context.attached and context.configuration_complete
+    assert context.configuration["parallelism.default"] == "1"
+    assert said["plan_only"] is None and said["interpreter"] is None
+
+
+def test_what_follows_the_program_is_its_own(told):
+    _, arguments, context, _ = told("run -p 3 job.py -p 4 --input x -m y -unknown")
+    assert arguments == ["-p", "4", "--input", "x", "-m", "y", "-unknown"]
+    assert context.parallelism == 3
+
+
+def test_a_program_by_option_leaves_all_arguments_to_it(told):
+    program, arguments, _, _ = told("run -py job.py a --b")
+    assert program.target.endswith("job.py") and arguments == ["a", "--b"]
+    program, arguments, _, _ = told("run -pym app.job x")
+    assert (program.kind, program.target, arguments) == ("module", "app.job", ["x"])
+
+
+def test_arguments_may_be_given_by_options_as_in_flink(told):
+    assert told("run -a x -a --y job.py z")[1] == ["x", "--y", "z"]
+    assert told("run -py job.py --arguments x y")[1] == ["x", "y"]
+
+
+def test_jars_have_no_effect(told, capsys):
+    assert told("run -j a.jar -C file:///b.jar -C c --python job.py x")[1] == ["x"]
+    told("info --jarfile a.jar job.py")
+    said = capsys.readouterr().err.splitlines()
+    assert [one.partition(" has no effect")[0] for one in said] == [
+        "warning: -j a.jar",
+        "warning: -C file:///b.jar c",
+        "warning: -j a.jar",
+    ]
+
+
+def test_a_cluster_by_address(told):
+    _, _, context, _ = told("run -m master:9999 -d -sae job.py")
+    assert (context.target, context.attached) == ("remote", False)
+    configuration = context.configuration
+    assert (configuration["rest.address"], configuration["rest.port"]) == ("master", "9999")
+    assert configuration["execution.shutdown-on-attached-exit"] == "true"
+    assert configuration["execution.attached"] == "false"
+    assert told("run -m master:9999 -Dexecution.attached=false job.py")[2].attached is False
+    assert told("run -m master:9999 job.py")[2].attached
+    _, _, context, _ = told("run -m https://gate/proxy job.py")
+    assert context.configuration["rest.address"] == "https://gate:443/proxy"
+
+
+def test_the_cluster_that_runs_here_is_used_unless_told_otherwise(told, job_manager):
+    here = {"rest": "http://127.0.0.1:8081", "rpc": "127.0.0.1:6123", "pid": job_manager}
+    (installation_folder() / "flowyarn-1-standalone.json").write_text(json.dumps(here))
+    _, _, context, _ = told("run job.py")
+    assert (context.target, context.configuration["rest.port"]) == ("remote", "8081")
+    assert told("run -t local job.py")[2].target == "local"
+    assert told("run -Dexecution.target=local job.py")[2].target == "local"
+
+
+def test_the_target_may_be_configured(told, nothing_else):
+    nothing_else.write_text("execution.target: remote\n")
+    assert told("run job.py")[2].target == "remote"
+    assert told("run -e local job.py")[2].target == "local"
+
+
+def test_what_the_program_brings_along(told):
+    _, _, context, said = told(
+        "run -m host -pyfs a.py,b.zip -pyfs c -pyarch x.zip#data,y.zip -pyreq r.txt#packages "
+        "-pypath /a:/b -pyexec /opt/python -pyclientexec /usr/python -D python.files=d.py job.py"
+    )
+    assert context.python_files == ("a.py", "b.zip", "c", "d.py")
+    assert context.python_archives == (("x.zip", "data"), ("y.zip", None))
+    assert context.python_requirements == ("r.txt", "packages")
+    assert context.python_executable == "/opt/python"
+    assert context.configuration["python.pythonpath"] == "/a:/b"
+    assert said["interpreter"] == "/usr/python"
+    assert said["python_files"] == ["a.py", "b.zip", "c", "d.py", "/r.txt/packages"]
+
+
+def test_requirements_of_an_embedded_job_are_those_of_its_program(told):
+    _, _, context, said = told("run -pyreq r.txt job.py")
+    assert context.python_requirements is None
+    assert said["python_files"] == ["/r.txt/None"]
+
+
+def test_a_folder_travels_with_its_job(told, tmp_path):
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app" / "__main__.py").touch()
+    _, _, context, said = told("run -pyfs a.py app")
+    assert context.python_files == ("a.py", str(tmp_path / "app"))
+    assert said["python_files"] == ["a.py"]
+
+
+def test_info_asks_for_the_plan(told):
+    assert told("info -p 2 job.py --x")[3]["plan_only"] == "text"
+    assert told("info --json job.py")[3]["plan_only"] == "json"
+
+
+def test_properties_and_their_spellings(told):
+    _, _, context, said = told("run -Dparallelism.default=2 -D pipeline.name=x=y -v job.py")
+    assert context.configuration["parallelism.default"] == "2"
+    assert context.configuration["pipeline.name"] == "x=y"
+    assert said["verbose"] is True
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "message"),
+    [
+        ("run", 2, "no program was given"),
+        ("run nope.py", 1, "there is no program nope.py"),
+        ("run -pyfs a.py,nope.whl job.py", 1, "-pyfs: nope.whl does not exist"),
+        ("run -pyarch nope.zip#data job.py", 1, "-pyarch: nope.zip does not exist"),
+        ("run -py a.py -pym b", 2, "-py and -pym name two programs"),
+        ("run -d job.py", 2, "-d: an embedded job cannot be left alone"),
+        ("run -t moon job.py", 2, "there is no target 'moon'"),
+        ("run -t local -m host job.py", 2, "-m names a cluster and -t local"),
+        ("run -m host:port job.py", 2, "not the address of a JobManager"),
+        ("run -Dparallelism.default=x job.py", 1, "parallelism.default"),
+        ("run --configDir /no/dir job.py", 1, "/no/dir does not exist"),
+    ],
+)
+def test_mistakes(told, capsys, line, code, message):
+    assert flow(line.split()) == code
+    assert message in capsys.readouterr().err.splitlines()[0]

@@ -33,7 +33,7 @@ PARALLELISM = 2
 # -------------------------------------------------------------------------------------- the jobs
 
 
-def flood(env, folder: str) -> None:
+def flood(env, directory: str) -> None:
     """The job that floods, and its trickle."""
     import pyarrow as pa
 
@@ -49,7 +49,7 @@ def flood(env, folder: str) -> None:
 
         def open(self, runtime_context):
             index = runtime_context.get_index_of_this_subtask()
-            self.path = f"{folder}/{self.name}-{index}"
+            self.path = f"{directory}/{self.name}-{index}"
             self.count, self.shown = 0, 0.0
 
         def invoke(self, value, context):
@@ -95,7 +95,7 @@ def flood(env, folder: str) -> None:
     passed.slot_sharing_group("sinks")
 
 
-def other(env, folder: str) -> None:
+def other(env, directory: str) -> None:
     """Another job on the same TaskManagers."""
     from flowyarn.common import WatermarkStrategy
     from flowyarn.datastream.connectors.number_seq import NumberSequenceSource
@@ -107,12 +107,12 @@ def other(env, folder: str) -> None:
     numbers.map(lambda n: n + 1).rebalance().map(lambda n: n - 1).sink_to(DiscardingSink())
 
 
-def run_job(name: str, folder: str) -> None:
+def run_job(name: str, directory: str) -> None:
     """As a program of a job."""
     from flowyarn.datastream import StreamExecutionEnvironment
 
     env = StreamExecutionEnvironment.get_execution_environment()
-    {"flood": flood, "other": other}[name](env, folder)
+    {"flood": flood, "other": other}[name](env, directory)
     env.execute(name)
 
 
@@ -143,17 +143,17 @@ def resident_bytes(pid: int) -> int:
     return (int(pages[1]) - int(pages[2])) * os.sysconf("SC_PAGE_SIZE")
 
 
-def counted(folder: Path, name: str) -> int:
+def counted(directory: Path, name: str) -> int:
     """How many records the sinks of that name have seen."""
-    return sum(int(file.read_text()) for file in folder.glob(f"{name}-[0-9]"))
+    return sum(int(file.read_text()) for file in directory.glob(f"{name}-[0-9]"))
 
 
-def submit(cluster, name: str, folder: Path, *options: str) -> subprocess.Popen[str]:
+def submit(cluster, name: str, directory: Path, *options: str) -> subprocess.Popen[str]:
     """`flow run` of this file."""
     flow = Path(__file__).parent.parent / "scripts" / "flow"
     command = [str(flow), "run", "-m", cluster.rest, "-p", str(PARALLELISM), *options, __file__]
     return subprocess.Popen(
-        [*command, "--job", name, str(folder)],
+        [*command, "--job", name, str(directory)],
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -161,22 +161,22 @@ def submit(cluster, name: str, folder: Path, *options: str) -> subprocess.Popen[
     )
 
 
-def measure(cluster, folder: Path, seconds: float, warm_up: float) -> list[str]:
+def measure(cluster, directory: Path, seconds: float, warm_up: float) -> list[str]:
     """Run both jobs; what was not as it should be."""
-    text, _ = submit(cluster, "flood", folder, "-d").communicate(timeout=60)
+    text, _ = submit(cluster, "flood", directory, "-d").communicate(timeout=60)
     found = re.search(r"\b[0-9a-f]{32}\b", text)
     if found is None:
         return [f"the job was not submitted:\n{text}"]
-    while not (counted(folder, "slow") and counted(folder, "trickle")):
+    while not (counted(directory, "slow") and counted(directory, "trickle")):
         time.sleep(0.1)
     time.sleep(warm_up)
-    roots = [int(pid) for file in folder.glob("*.pid") for pid in file.read_text().split()]
+    roots = [int(pid) for file in directory.glob("*.pid") for pid in file.read_text().split()]
     processes = tree(roots)
     before = {pid: resident_bytes(pid) for pid in processes}
     peak = dict(before)
-    counts = [counted(folder, name) for name in ("slow", "trickle")]
+    counts = [counted(directory, name) for name in ("slow", "trickle")]
     began = time.monotonic()
-    running, other_s, ended = submit(cluster, "other", folder), 0.0, False
+    running, other_s, ended = submit(cluster, "other", directory), 0.0, False
     while time.monotonic() < began + seconds:
         time.sleep(0.25)
         for pid in processes:
@@ -185,7 +185,7 @@ def measure(cluster, folder: Path, seconds: float, warm_up: float) -> list[str]:
             other_s, ended = time.monotonic() - began, True
     passed_s = time.monotonic() - began
     slow, trickle = (
-        (counted(folder, name) - start) / passed_s
+        (counted(directory, name) - start) / passed_s
         for name, start in zip(("slow", "trickle"), counts, strict=True)
     )
     cluster.script("flow", "cancel", "-m", cluster.rest, found.group())
@@ -221,8 +221,8 @@ def main() -> int:
     from run import cluster
 
     with cluster("-D", "taskmanager.numberOfTaskSlots=3") as started:
-        folder = Path(started.environment["FLOW_PID_DIR"])
-        problems = measure(started, folder, options.seconds, options.warm_up)
+        directory = Path(started.environment["FLOW_PID_DIR"])
+        problems = measure(started, directory, options.seconds, options.warm_up)
     for problem in problems:
         print(problem, file=sys.stderr)
     return 1 if problems else 0

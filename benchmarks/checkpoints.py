@@ -107,14 +107,14 @@ class Trickle(SourceFunction):
 class Count(KeyedProcessFunction):
     """Counts the records of each key, and writes down how it goes on."""
 
-    def __init__(self, folder: str) -> None:
-        self._folder = folder
+    def __init__(self, directory: str) -> None:
+        self._directory = directory
 
     def open(self, runtime_context: Any) -> None:
         self.state = runtime_context.get_state(ValueStateDescriptor("count", Types.LONG()))
         self.seen = 0
         self.looked_s = float("inf")
-        self.log = open(f"{self._folder}/{os.getpid()}", "a", buffering=1)  # noqa: SIM115
+        self.log = open(f"{self._directory}/{os.getpid()}", "a", buffering=1)  # noqa: SIM115
 
     def process_element(self, value: Any, ctx: Any) -> None:
         if not self.seen % LOOK_RECORDS:
@@ -131,7 +131,7 @@ class Count(KeyedProcessFunction):
         self.looked_s = now_s
 
 
-def build(env: StreamExecutionEnvironment, case: Case, folder: str) -> None:
+def build(env: StreamExecutionEnvironment, case: Case, directory: str) -> None:
     """The job of a case."""
     kind = Types.TUPLE([Types.LONG()])
     if case.busy:
@@ -146,7 +146,7 @@ def build(env: StreamExecutionEnvironment, case: Case, folder: str) -> None:
         records = env.from_sequence(0, 1 << 60).map_batches(draw, output_type=kind)
     else:
         records = env.add_source(Trickle(case.keys), type_info=kind)
-    counted = records.key_by(lambda record: record[0]).process(Count(folder))
+    counted = records.key_by(lambda record: record[0]).process(Count(directory))
     counted.sink_to(DiscardingSink())
 
 
@@ -165,11 +165,11 @@ class Job(ABC):
     """A job that runs.
 
     Args:
-        folder: where its function writes, and its checkpoints are.
+        directory: where its function writes, and its checkpoints are.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
 
     @abstractmethod
     def statistics(self) -> Any:
@@ -189,7 +189,7 @@ class Job(ABC):
 
     def log(self, what: str) -> list[list[float]]:
         """What its newest function wrote of that kind."""
-        logs = [log.read_text().splitlines() for log in (self.folder / "log").iterdir()]
+        logs = [log.read_text().splitlines() for log in (self.directory / "log").iterdir()]
         begun = [log for log in logs if log]
         newest = max(begun, key=lambda log: float(log[0].split()[1]), default=[])
         return [[float(word) for word in line.split()[1:]] for line in newest if what in line]
@@ -230,8 +230,8 @@ def await_condition(condition: Callable[[], Any], timeout_s: float = 600) -> Non
 class OurJob(Job):
     """On a standalone cluster."""
 
-    def __init__(self, folder: Path, case: Case, cluster: run.Cluster) -> None:
-        super().__init__(folder)
+    def __init__(self, directory: Path, case: Case, cluster: run.Cluster) -> None:
+        super().__init__(directory)
         self._cluster = cluster
         backend, _, incremental = case.backend.partition("+")
         options = {
@@ -240,7 +240,7 @@ class OurJob(Job):
             "restart-strategy.type": "fixed-delay",
             "restart-strategy.fixed-delay.attempts": "10",
             "restart-strategy.fixed-delay.delay": "1 ms",
-            "execution.checkpointing.dir": str(folder / "checkpoints"),
+            "execution.checkpointing.dir": str(directory / "checkpoints"),
         }
         if case.interval_s:
             options["execution.checkpointing.interval"] = f"{case.interval_s:g} s"
@@ -248,7 +248,7 @@ class OurJob(Job):
         env = StreamExecutionEnvironment.create_remote_environment(
             host, int(port), parallelism=1, configuration=Configuration(options)
         )
-        build(env, case, str(folder / "log"))
+        build(env, case, str(directory / "log"))
         self._client = env.execute_async("checkpoints")
 
     def statistics(self) -> Any:
@@ -258,7 +258,7 @@ class OurJob(Job):
         return self._cluster.cpu_s()
 
     def fail(self) -> float:
-        [log] = (self.folder / "log").iterdir()
+        [log] = (self.directory / "log").iterdir()
         os.kill(int(log.name), signal.SIGKILL)
         return time.monotonic()
 
@@ -270,11 +270,11 @@ class OurJob(Job):
 class FlinkJob(Job):
     """In a JVM of its own."""
 
-    def __init__(self, folder: Path, case: Case) -> None:
-        super().__init__(folder)
+    def __init__(self, directory: Path, case: Case) -> None:
+        super().__init__(directory)
         home = run.HERE / "peers" / "flink" / "target"
         self._port = run.free_port()
-        words = [folder, self._port, case.keys, case.interval_s, case.busy]
+        words = [directory, self._port, case.keys, case.interval_s, case.busy]
         command = ["java", *run.JAVA_OPENS, "-Xmx3g", "-cp", f"{home}/classes:{home}/lib/*"]
         self._process = subprocess.Popen([*command, "bench.Checkpoints", *map(str, words)])
 
@@ -290,9 +290,9 @@ class FlinkJob(Job):
         return measure.tree_cpu_s([self._process.pid])
 
     def fail(self) -> float:
-        (self.folder / "fail").touch()
-        await_condition(lambda: (self.folder / "failed").exists())
-        return float((self.folder / "failed").read_text())
+        (self.directory / "fail").touch()
+        await_condition(lambda: (self.directory / "failed").exists())
+        return float((self.directory / "failed").read_text())
 
     def end(self) -> None:
         self._process.kill()
@@ -302,15 +302,15 @@ class FlinkJob(Job):
 @contextmanager
 def running(system: str, case: Case, cluster: run.Cluster) -> Iterator[Job]:
     """A job, with each key in its state."""
-    folder = Path(tempfile.mkdtemp(prefix="fy-bench-"))
-    (folder / "log").mkdir()
-    job = OurJob(folder, case, cluster) if system == "flowyarn" else FlinkJob(folder, case)
+    directory = Path(tempfile.mkdtemp(prefix="fy-bench-"))
+    (directory / "log").mkdir()
+    job = OurJob(directory, case, cluster) if system == "flowyarn" else FlinkJob(directory, case)
     try:
         job.await_keys(case.keys)
         yield job
     finally:
         job.end()
-        shutil.rmtree(folder, ignore_errors=True)  # the cluster removes checkpoints itself
+        shutil.rmtree(directory, ignore_errors=True)  # the cluster removes checkpoints itself
 
 
 # ---------------------------------------------------------------------------------- the figures
@@ -393,7 +393,7 @@ def recovery(system: str, backend: str, keys: int, seconds: float, cluster: run.
         with running(system, Case(count, 2, backend), cluster) as job:
             size_mb = job.await_checkpoint()["state_size"] / 1e6
             if count == keys and system == "flowyarn":
-                figures[f"{name}: copying the files, MB/s"] = size_mb / copying_s(job.folder)
+                figures[f"{name}: copying the files, MB/s"] = size_mb / copying_s(job.directory)
             failed_s = job.fail()
             figures[f"{name}: s until records flow"] = job.await_records(failed_s) - failed_s
     few, many = (one for name, one in figures.items() if "until" in name)
@@ -401,11 +401,13 @@ def recovery(system: str, backend: str, keys: int, seconds: float, cluster: run.
     return figures
 
 
-def copying_s(folder: Path) -> float:
+def copying_s(directory: Path) -> float:
     """Seconds that a plain copy of the newest checkpoint's files takes."""
-    newest = max(folder.glob("checkpoints/*/chk-*/_metadata"), key=lambda one: one.stat().st_mtime)
+    newest = max(
+        directory.glob("checkpoints/*/chk-*/_metadata"), key=lambda one: one.stat().st_mtime
+    )
     begun = time.monotonic()
-    shutil.copytree(newest.parent, folder / "copy")
+    shutil.copytree(newest.parent, directory / "copy")
     return time.monotonic() - begun
 
 

@@ -18,7 +18,7 @@ import pyarrow as pa
 import pyarrow.csv
 import pyarrow.parquet
 
-FOLDER = Path(__file__).parent / "data"
+DIRECTORY = Path(__file__).parent / "data"
 VOCABULARY = 50_000
 SENSORS = 10_000
 MILLION = 1_000_000
@@ -40,10 +40,10 @@ def _vocabulary(rng: np.random.Generator) -> np.ndarray:
 
 def words(millions: float) -> Path:
     """A text of that many million words."""
-    path = FOLDER / f"words_{millions:g}.txt"
+    path = DIRECTORY / f"words_{millions:g}.txt"
     if path.exists():
         return path
-    FOLDER.mkdir(exist_ok=True)
+    DIRECTORY.mkdir(exist_ok=True)
     rng = np.random.default_rng(7)
     vocabulary = _vocabulary(rng)
     weights = 1.0 / np.arange(1, VOCABULARY + 1)
@@ -64,10 +64,10 @@ def words(millions: float) -> Path:
 
 def readings(millions: float) -> tuple[Path, Path]:
     """(CSV, Parquet) of that many million readings."""
-    csv, parquet = (FOLDER / f"readings_{millions:g}.{kind}" for kind in ("csv", "parquet"))
+    csv, parquet = (DIRECTORY / f"readings_{millions:g}.{kind}" for kind in ("csv", "parquet"))
     if csv.exists() and parquet.exists():
         return csv, parquet
-    FOLDER.mkdir(exist_ok=True)
+    DIRECTORY.mkdir(exist_ok=True)
     rng = np.random.default_rng(11)
     count = round(millions * MILLION)
     sensors = pa.array([f"sensor_{n:05d}" for n in range(SENSORS)])
@@ -96,10 +96,10 @@ def auctions(millions: float) -> Path:
     events one is a person, three are auctions. 10,000 events a second; half of the bids go to a hot
     auction, three quarters come from a hot bidder, as Nexmark's generator has it.
     """
-    path = FOLDER / f"auctions_{millions:g}.txt"
+    path = DIRECTORY / f"auctions_{millions:g}.txt"
     if path.exists():
         return path
-    FOLDER.mkdir(exist_ok=True)
+    DIRECTORY.mkdir(exist_ok=True)
     rng = np.random.default_rng(13)
     count = round(millions * MILLION)
     number = np.arange(count)

@@ -58,7 +58,7 @@ def statements(kind: str, what: str, **options: str) -> str:
     table = _TABLE.replace(
         "{options}", ", ".join(f"'{name}' = '{value}'" for name, value in options.items())
     )
-    path = data.FOLDER / f"{kind}_{what}.sql"
+    path = data.DIRECTORY / f"{kind}_{what}.sql"
     path.touch(0o600)  # it has the password
     path.write_text(table + (_COPY if what == "copy" else _FOLLOW))
     return str(path)
@@ -96,9 +96,9 @@ def log_end(execute: Callable[[str], Any]) -> tuple[str, int]:
 def compare(what: str, script: str, rows: int, inputs: tuple[str, str], rounds: int) -> None:
     """Print CPU a row of both sides, and the ratio."""
     command = (sys.executable, str(run.HERE / "sql.py"), "--job", script)
-    folders = os.pathsep.join(map(str, (run.HERE, run.HERE.parent, run.HERE.parent / "engine")))
+    directories = os.pathsep.join(map(str, (run.HERE, run.HERE.parent, run.HERE.parent / "engine")))
     ours = run.process(
-        "flowyarn", rows, *command, inputs[0], fixed=(*command, inputs[1]), PYTHONPATH=folders
+        "flowyarn", rows, *command, inputs[0], fixed=(*command, inputs[1]), PYTHONPATH=directories
     )
     flink = run.flink(script, Path(inputs[0]), Path(inputs[1]), 1, rows, "Sql")
     contenders = [ours, replace(flink, name="Flink CDC 3.5")]
@@ -119,7 +119,7 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=300_000)
     arguments = parser.parse_args()
     rows = arguments.rows
-    data.FOLDER.mkdir(exist_ok=True)
+    data.DIRECTORY.mkdir(exist_ok=True)
     for kind in _KINDS:
         if f"{kind.upper()}_PASSWORD" not in os.environ:
             continue

@@ -32,7 +32,7 @@ from flowyarn.io.discard import DiscardingSink
 
 sys.path.append(str(Path(__file__).parents[1] / "tests" / "support"))
 from ports import free_port
-from services import Service, service_folder
+from services import Service, service_directory
 from standalone import StandaloneCluster
 
 PARALLELISM: Final = (2, 3)
@@ -40,7 +40,7 @@ PARALLELISM: Final = (2, 3)
 STEP: Final = 514_229
 #: After all keys have state the source rests between so many records: a cluster is not to be busy.
 CALM_RECORDS: Final = 50
-PATIENCE_S: Final = 120.0
+RETRY_TIMEOUT_S: Final = 120.0
 
 
 class Numbers(SourceFunction):
@@ -65,14 +65,14 @@ class Numbers(SourceFunction):
 class Count(KeyedProcessFunction):
     """Counts, and notes when each attempt gets its first record."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
 
     def open(self, runtime_context: Any) -> None:
         self.count = runtime_context.get_state(ValueStateDescriptor("count", Types.LONG()))
         attempt = runtime_context.get_attempt_number()
         index = runtime_context.get_index_of_this_subtask()
-        self.first: Path | None = self.folder / f"{attempt}-{index}"
+        self.first: Path | None = self.directory / f"{attempt}-{index}"
 
     def process_element(self, value: int, ctx: Any) -> Iterator[int]:
         if self.first is not None:
@@ -89,18 +89,18 @@ class Job:
     Args:
         options: what clients of the cluster are configured with.
         keys: how many have state.
-        folder: where its tasks note what they do.
+        directory: where its tasks note what they do.
     """
 
-    def __init__(self, options: dict[str, str], keys: int, folder: Path) -> None:
+    def __init__(self, options: dict[str, str], keys: int, directory: Path) -> None:
         self._options = options
-        self._folder = folder
+        self._directory = directory
         settings = Configuration({**options, "execution.target": "remote"})
         env = StreamExecutionEnvironment.get_execution_environment(settings)
         env.set_parallelism(PARALLELISM[0])
         env.enable_checkpointing(2_000)
         numbers = env.add_source(Numbers(keys), type_info=Types.LONG())
-        counts = numbers.key_by(lambda value: value).process(Count(folder), Types.LONG())
+        counts = numbers.key_by(lambda value: value).process(Count(directory), Types.LONG())
         counts.sink_to(DiscardingSink())
         self.id = str(env.execute_async("counts").get_job_id())
         self._await(lambda: self._counted() >= keys)
@@ -122,14 +122,14 @@ class Job:
         found: list[Path] = []
 
         def flow() -> bool:
-            found[:] = [one for one in self._folder.iterdir() if one.stat().st_mtime > since_s]
+            found[:] = [one for one in self._directory.iterdir() if one.stat().st_mtime > since_s]
             return len(found) >= parallelism
 
         self._await(flow)
         return max(one.stat().st_mtime for one in found) - since_s
 
     def _await(self, condition: Any) -> None:
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + RETRY_TIMEOUT_S
         while True:
             try:
                 if condition():
@@ -142,12 +142,12 @@ class Job:
 
 @contextmanager
 def cluster(options: dict[str, str]) -> Iterator[tuple[StandaloneCluster, Path]]:
-    """Three slots, and a folder for what tasks note."""
-    with tempfile.TemporaryDirectory(prefix="fy-bench-") as folder:
+    """Three slots, and a directory for what tasks note."""
+    with tempfile.TemporaryDirectory(prefix="fy-bench-") as directory:
         lines = "\n".join(f"{key}: {value}" for key, value in options.items())
-        kept = f"high-availability.storageDir: {folder}/ha\n"
+        kept = f"high-availability.storageDir: {directory}/ha\n"
         started = StandaloneCluster(3, 1, kept + lines)
-        notes = Path(folder, "notes")
+        notes = Path(directory, "notes")
         notes.mkdir()
         try:
             yield started, notes
@@ -157,8 +157,8 @@ def cluster(options: dict[str, str]) -> Iterator[tuple[StandaloneCluster, Path]]
 
 def takeover(keys: int) -> dict[str, float]:
     """One round: the leader is killed."""
-    with service_folder() as folder:
-        zookeeper = Service("zookeeper", folder)
+    with service_directory() as directory:
+        zookeeper = Service("zookeeper", directory)
         zookeeper.start()
         options = {
             "high-availability.type": "zookeeper",
@@ -192,7 +192,7 @@ def rescale(keys: int) -> dict[str, float]:
 
 def secret(started: StandaloneCluster, options: dict[str, str]) -> dict[str, str]:
     """Options for clients, with where the cluster's secret is."""
-    return {**options, "security.internal.secret-file": f"{started.folder}/secret"}
+    return {**options, "security.internal.secret-file": f"{started.directory}/secret"}
 
 
 SUITES = {one.__name__: one for one in (takeover, rescale)}

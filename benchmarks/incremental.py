@@ -39,8 +39,8 @@ PAUSE_S = 0.3
 class State:
     """A value for each key."""
 
-    def __init__(self, folder: Path) -> None:
-        self.backend = RocksDBStateBackend(128, SystemClock(), OPTIONS, str(folder))
+    def __init__(self, directory: Path) -> None:
+        self.backend = RocksDBStateBackend(128, SystemClock(), OPTIONS, str(directory))
 
     def open(self) -> Any:
         descriptor = ValueStateDescriptor("value", Types.PICKLED_BYTE_ARRAY())
@@ -60,13 +60,13 @@ def timed(what: str, call: Callable[[], T]) -> T:
     return made
 
 
-def cpu(folder: Path, keys: int, checkpoints: int) -> None:
+def cpu(directory: Path, keys: int, checkpoints: int) -> None:
     """What it takes to cut and to restore."""
-    state, rng = State(folder), random.Random(1)
+    state, rng = State(directory), random.Random(1)
     timed(f"{keys:,} counts written", lambda: state.put(range(keys), int))
 
     def restored(pieces: list[Piece]) -> None:
-        other = State(folder)
+        other = State(directory)
         for piece in pieces:
             other.backend.restore(piece)
         value = other.open()
@@ -77,20 +77,20 @@ def cpu(folder: Path, keys: int, checkpoints: int) -> None:
     for _ in range(3):
         for name, as_files in (("files", True), ("entries", False)):
             state.put(rng.sample(range(keys), keys // 20), int)
-            pieces = timed(f"taken as {name}", lambda: list(state.backend.cut(as_files)))  # noqa: B023
+            pieces = timed(f"taken as {name}", lambda: list(state.backend.snapshot(as_files)))  # noqa: B023
             timed(f"restored from {name}", lambda: restored(pieces))  # noqa: B023
             pieces.clear()
     state.backend.close()
 
 
-def stored(folder: Path, keys: int, checkpoints: int) -> None:
+def stored(directory: Path, keys: int, checkpoints: int) -> None:
     """How much is stored of a change."""
-    state, rng, files = State(folder), random.Random(1), StoredFiles(0)
+    state, rng, files = State(directory), random.Random(1), StoredFiles(0)
     state.put(range(keys), lambda _: rng.randbytes(100))
     new_bytes = []
     state_bytes = 0
     for number in range(1, checkpoints + 2):
-        taken = next(iter(state.backend.cut(as_files=True))).files
+        taken = next(iter(state.backend.snapshot(as_files=True))).files
         assert isinstance(taken, LinkedFiles)
         sizes = {name: os.path.getsize(path) for name, path in taken.paths.items()}
         new_bytes.append(sum(sizes[one] for one in files.take(number, number - 1, sizes).new))
@@ -116,12 +116,12 @@ def main() -> None:
     parser.add_argument("--checkpoints", type=int, default=20)
     arguments = parser.parse_args()
     for suite in arguments.suites or SUITES:
-        folder = Path(tempfile.mkdtemp(prefix="fy-bench-"))
+        directory = Path(tempfile.mkdtemp(prefix="fy-bench-"))
         try:
             print(f"\n{time.strftime('%H:%M')}, load {os.getloadavg()}\n\n| {suite} | |\n|---|---|")
-            SUITES[suite](folder, arguments.keys, arguments.checkpoints)
+            SUITES[suite](directory, arguments.keys, arguments.checkpoints)
         finally:
-            shutil.rmtree(folder, ignore_errors=True)
+            shutil.rmtree(directory, ignore_errors=True)
 
 
 if __name__ == "__main__":

@@ -285,10 +285,10 @@ def main() -> None:
         return
     sys.path.append(str(Path(__file__).parents[1] / "tests" / "support"))
     from kafka_server import KafkaServer
-    from services import service_folder
+    from services import service_directory
 
-    with service_folder() as folder:
-        kafka = KafkaServer("kafka", folder)
+    with service_directory() as directory:
+        kafka = KafkaServer("kafka", directory)
         kafka.start()
         try:
             print(f"load {os.getloadavg()[0]:.1f}")

@@ -62,12 +62,12 @@ def cpu_s(work: Callable[[], Any]) -> float:
 
 
 def iceberg_table(
-    folder: Path, name: str, schema: pa.Schema, properties: dict[str, str]
+    directory: Path, name: str, schema: pa.Schema, properties: dict[str, str]
 ) -> TableLoader:
     options = {
         "catalog-type": "jdbc",
-        "uri": f"jdbc:sqlite:{folder}/{name}.db",
-        "warehouse": str(folder / name),
+        "uri": f"jdbc:sqlite:{directory}/{name}.db",
+        "warehouse": str(directory / name),
     }
     catalog = CatalogLoader("lake", options)
     catalog.load().create_namespace("bench")
@@ -86,16 +86,16 @@ def read(build: Callable[[], Any]) -> None:
     env.execute()
 
 
-def plain_files(folder: Path) -> Any:
+def plain_files(directory: Path) -> Any:
     form = ParquetColumnarRowInputFormat(READING)
-    return FileSource.for_bulk_file_format(form, str(folder)).build()
+    return FileSource.for_bulk_file_format(form, str(directory)).build()
 
 
-def compare_reading(folder: Path, millions: float, rounds: int) -> None:
+def compare_reading(directory: Path, millions: float, rounds: int) -> None:
     rows = pa.parquet.read_table(data.readings(millions)[1])
-    loader = iceberg_table(folder, "readings", rows.schema, {})
+    loader = iceberg_table(directory, "readings", rows.schema, {})
     loader.load().append(rows)
-    delta = folder / "delta"
+    delta = directory / "delta"
     write_deltalake(delta, rows)
     files = Path(loader.load().location().removeprefix("file://"), "data")
     for name, place, build in (
@@ -112,13 +112,15 @@ def compare_reading(folder: Path, millions: float, rounds: int) -> None:
 # ---------------------------------------------------------------------------------------- commits
 
 
-def commit_ms(committer: Committer, kind: str, folder: Path, number: int) -> float:
+def commit_ms(committer: Committer, kind: str, directory: Path, number: int) -> float:
     """What the commit of one more file costs. The file is not there: no commit opens it."""
-    file = DataFile("sink", number, f"{folder}/{number}.parquet", 1_000, (), STATISTICS[kind])
+    file = DataFile("sink", number, f"{directory}/{number}.parquet", 1_000, (), STATISTICS[kind])
     return cpu_s(partial(committer.commit, [file])) * 1_000
 
 
-def compare_commits(name: str, new: Callable[[], Committer], folder: Path, snapshots: int) -> None:
+def compare_commits(
+    name: str, new: Callable[[], Committer], directory: Path, snapshots: int
+) -> None:
     """The last commits to an old table, in turns with commits to tables of about 10 snapshots.
 
     Args:
@@ -127,16 +129,16 @@ def compare_commits(name: str, new: Callable[[], Committer], folder: Path, snaps
     """
     kind, old = name.split(",")[0], new()
     for number in range(1, snapshots + 1):
-        commit_ms(old, kind, folder, number)
+        commit_ms(old, kind, directory, number)
     few: list[float] = []
     many: list[float] = []
     while len(many) < COMMITS:
         young = new()
         for number in range(1, 16):
-            young_ms = commit_ms(young, kind, folder, number)
+            young_ms = commit_ms(young, kind, directory, number)
             if number > 5:
                 few.append(young_ms)
-                many.append(commit_ms(old, kind, folder, snapshots + len(few)))
+                many.append(commit_ms(old, kind, directory, snapshots + len(few)))
     print(name)
     for at, times in ((10, few), (snapshots, many)):
         print(f"  at {at:5} {spread(times, 1)} CPU ms, mean {statistics.mean(times):.1f}")
@@ -144,12 +146,12 @@ def compare_commits(name: str, new: Callable[[], Committer], folder: Path, snaps
     print("  ratio of medians {:.2f}, of means {:.2f}".format(*ratios))
 
 
-def new_iceberg(folder: Path, properties: dict[str, str]) -> Committer:
-    return IcebergCommitter(iceberg_table(folder, f"t{next(NUMBERS)}", ONE_COLUMN, properties))
+def new_iceberg(directory: Path, properties: dict[str, str]) -> Committer:
+    return IcebergCommitter(iceberg_table(directory, f"t{next(NUMBERS)}", ONE_COLUMN, properties))
 
 
-def new_delta(folder: Path, properties: dict[str, str]) -> Committer:
-    path = str(folder / f"t{next(NUMBERS)}")
+def new_delta(directory: Path, properties: dict[str, str]) -> Committer:
+    path = str(directory / f"t{next(NUMBERS)}")
     return DeltaCommitter(path, open_or_create(path, ONE_COLUMN, (), properties))
 
 
@@ -168,17 +170,17 @@ def main() -> None:
     parser.add_argument("--snapshots", type=int, default=1_000)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
+        directory = Path(name)
         if options.rounds:
-            compare_reading(folder, options.millions, options.rounds)
+            compare_reading(directory, options.millions, options.rounds)
         if options.snapshots:
             for name, new in (
-                ("Iceberg, all snapshots stay", partial(new_iceberg, folder, SMALL)),
-                ("Iceberg, the last 10 stay", partial(new_iceberg, folder, SMALL | EXPIRING)),
-                ("Delta, summed up after 10", partial(new_delta, folder, {})),
-                ("Delta, after 100", partial(new_delta, folder, {CHECKPOINT_INTERVAL: "100"})),
+                ("Iceberg, all snapshots stay", partial(new_iceberg, directory, SMALL)),
+                ("Iceberg, the last 10 stay", partial(new_iceberg, directory, SMALL | EXPIRING)),
+                ("Delta, summed up after 10", partial(new_delta, directory, {})),
+                ("Delta, after 100", partial(new_delta, directory, {CHECKPOINT_INTERVAL: "100"})),
             ):
-                compare_commits(name, new, folder, options.snapshots)
+                compare_commits(name, new, directory, options.snapshots)
 
 
 if __name__ == "__main__":

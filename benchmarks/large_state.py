@@ -1,12 +1,12 @@
 """State that is much larger than memory: written, lost, restored, rescaled.
 
-    scripts/bench large_state [--gigabytes 10] [--folder FOLDER]
+    scripts/bench large_state [--gigabytes 10] [--directory DIRECTORY]
 
 Each key has a random value of 100,000 bytes on the backend rocksdb, with incremental checkpoints
 every 5 s. When all are there, a hundred records a second go on, and each looks whether its key
 still has what it had. Then a slot is killed (kill -9), and the parallelism goes from 2 to 3. What
 is printed: how long each took until all tasks process records again, and what checkpoints stored.
-The folder needs about three times the state's room for a while.
+The directory needs about three times the state's room for a while.
 """
 
 from __future__ import annotations
@@ -45,17 +45,17 @@ class Slowly(MapFunction):
 class Keep(KeyedProcessFunction):
     """Gives each key a value, and sees that it keeps it."""
 
-    def __init__(self, keys: int, value_bytes: int, folder: Path) -> None:
+    def __init__(self, keys: int, value_bytes: int, directory: Path) -> None:
         self._keys = keys
         self._value_bytes = value_bytes
-        self._folder = folder
+        self._directory = directory
 
     def open(self, runtime_context: Any) -> None:
         self.state = runtime_context.get_state(
             ValueStateDescriptor("value", Types.PICKLED_BYTE_ARRAY())
         )
         self.seen = 0
-        self.file = self._folder / f"{os.getpid()}-{runtime_context.get_index_of_this_subtask()}"
+        self.file = self._directory / f"{os.getpid()}-{runtime_context.get_index_of_this_subtask()}"
 
     def process_element(self, value: int, ctx: Any) -> None:
         key = value % self._keys
@@ -69,17 +69,17 @@ class Keep(KeyedProcessFunction):
             self.file.write_text(str(value))
 
 
-def measured(folder: Path, gigabytes: float, value_bytes: int, cluster: run.Cluster) -> None:
+def measured(directory: Path, gigabytes: float, value_bytes: int, cluster: run.Cluster) -> None:
     """Run the job through it all."""
-    log = folder / "log"
+    log = directory / "log"
     log.mkdir()
     keys = int(gigabytes * 1e9 / value_bytes)
     options = {
         "state.backend.type": "rocksdb",
-        "state.backend.rocksdb.localdir": str(folder / "databases"),
+        "state.backend.rocksdb.localdir": str(directory / "databases"),
         "execution.checkpointing.incremental": "true",
         "execution.checkpointing.interval": "5 s",
-        "execution.checkpointing.dir": str(folder / "checkpoints"),
+        "execution.checkpointing.dir": str(directory / "checkpoints"),
         "restart-strategy.type": "fixed-delay",
         "restart-strategy.fixed-delay.attempts": "2",
         "restart-strategy.fixed-delay.delay": "1 ms",
@@ -110,7 +110,7 @@ def measured(folder: Path, gigabytes: float, value_bytes: int, cluster: run.Clus
 
     def told(what: str) -> None:
         nonlocal begun_s
-        size_gb = sum(one.stat().st_size for one in folder.rglob("checkpoints/*/shared/*")) / 1e9
+        size_gb = sum(one.stat().st_size for one in directory.rglob("checkpoints/*/shared/*")) / 1e9
         print(f"{what}: {time.monotonic() - begun_s:.1f} s; checkpoints have {size_gb:.2f} GB")
         history = client._rest.get(f"/jobs/{client.get_job_id()}/checkpoints")["history"]
         done = [one for one in reversed(history) if one["status"] == "COMPLETED"][-4:]
@@ -139,24 +139,24 @@ def measured(folder: Path, gigabytes: float, value_bytes: int, cluster: run.Clus
     await_checkpoints(2)
     told("two checkpoints")
     client.cancel().result()
-    await_condition(lambda: not list((folder / "checkpoints").iterdir()))
+    await_condition(lambda: not list((directory / "checkpoints").iterdir()))
 
 
 def main() -> None:
-    """Run it in a folder that goes with it."""
+    """Run it in a directory that goes with it."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
     parser.add_argument("--gigabytes", type=float, default=10)
     parser.add_argument("--value-bytes", type=int, default=100_000)
-    parser.add_argument("--folder", help="where state and checkpoints are")
+    parser.add_argument("--directory", help="where state and checkpoints are")
     arguments = parser.parse_args()
-    folder = Path(tempfile.mkdtemp(prefix="fy-large-", dir=arguments.folder))
+    directory = Path(tempfile.mkdtemp(prefix="fy-large-", dir=arguments.directory))
     try:
         with run.cluster("-D", "taskmanager.numberOfTaskSlots=2") as cluster:
-            measured(folder, arguments.gigabytes, arguments.value_bytes, cluster)
+            measured(directory, arguments.gigabytes, arguments.value_bytes, cluster)
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 if __name__ == "__main__":

@@ -74,7 +74,7 @@ def slowly(number: int) -> int:
 def requests(slots: int, rounds: int) -> None:
     """Print the JobManager's CPU for a request to each of the paths that tools poll."""
     cluster = StandaloneCluster(1, slots)
-    os.environ["FLOW_CONF_DIR"] = str(cluster.folder / "conf")
+    os.environ["FLOW_CONF_DIR"] = str(cluster.directory / "conf")
 
     def get(path: str) -> bytes:
         with urllib.request.urlopen(f"http://localhost:{cluster.rest_port}{path}") as answer:

@@ -296,9 +296,9 @@ def execute(name: str, path: str, *, show: bool = False) -> None:
         results.print()
         env.execute(name)
     elif name == "q10":
-        with tempfile.TemporaryDirectory() as folder:
+        with tempfile.TemporaryDirectory() as directory:
             encoder = Encoder.simple_string_encoder()
-            results.sink_to(FileSink.for_row_format(folder, encoder).build())
+            results.sink_to(FileSink.for_row_format(directory, encoder).build())
             env.execute(name)
     else:
         results.sink_to(DiscardingSink())

@@ -1,7 +1,7 @@
 """Ordinary jobs beside the plainest Python loop that gives the same answer.
 
     scripts/bench ordinary [--rounds 5] [--records 100000] [--only NAME ...] [--check] [--guard]
-    scripts/bench ordinary --beside FOLDER [--rounds 15] [...]
+    scripts/bench ordinary --beside DIRECTORY [--rounds 15] [...]
 
 Job and loop run in turns in one process, the job embedded at parallelism 1. Both read the lines of
 a file and parse them by the same function; joins make their records of numbers. What counts is CPU
@@ -84,8 +84,8 @@ def burst(number: int) -> tuple[str, int, float]:
 @functools.cache
 def _file(count: int, make: Callable[[int], tuple[Any, ...]]) -> Path:
     """The first records that a function makes, a line each."""
-    data.FOLDER.mkdir(exist_ok=True)
-    path = data.FOLDER / f"{make.__name__}_{count}.txt"
+    data.DIRECTORY.mkdir(exist_ok=True)
+    path = data.DIRECTORY / f"{make.__name__}_{count}.txt"
     lines = "".join(",".join(map(str, make(number))) + "\n" for number in range(count))
     written = path.with_suffix(f".{os.getpid()}")  # another process may read the file
     written.write_text(lines)
@@ -616,16 +616,16 @@ def rows_loop(count: int) -> list[Any]:
 _WIDE = ["id", "ts", "temp", *[f"c{index}" for index in range(3, 50)]]
 _WIDE_TYPES = [Types.STRING(), Types.LONG(), Types.DOUBLE()]
 _WIDE_TYPES += [(Types.STRING(), Types.LONG(), Types.DOUBLE())[index % 3] for index in range(3, 50)]
-_OUT = data.FOLDER / "ordinary_out"
+_OUT = data.DIRECTORY / "ordinary_out"
 
 
 @functools.cache
 def _table(count: int, width: int) -> tuple[Path, Path]:
     """Readings with so many columns, as Parquet and as CSV."""
-    data.FOLDER.mkdir(exist_ok=True)
+    data.DIRECTORY.mkdir(exist_ok=True)
     fields = list(zip(*map(reading, range(count)), strict=True))
     table = pa.table({name: fields[index % 3] for index, name in enumerate(_WIDE[:width])})
-    parquet, text = (data.FOLDER / f"wide_{width}_{count}.{kind}" for kind in ("parquet", "csv"))
+    parquet, text = (data.DIRECTORY / f"wide_{width}_{count}.{kind}" for kind in ("parquet", "csv"))
     pa.parquet.write_table(table, parquet)
     pa.csv.write_csv(table, text, pa.csv.WriteOptions(include_header=False, quoting_style="none"))
     return parquet, text
@@ -697,7 +697,7 @@ def parquet_copy_loop(count: int) -> list[Any]:
     rows = zip(*[column.to_pylist() for column in table.columns], strict=True)
     out = [(name, temp * 1.8 + 32) for name, _, temp in rows if temp > 50]
     names, temps = zip(*out, strict=True)
-    pa.parquet.write_table(pa.table({"id": names, "temp": temps}), data.FOLDER / "loop.parquet")
+    pa.parquet.write_table(pa.table({"id": names, "temp": temps}), data.DIRECTORY / "loop.parquet")
     return out
 
 
@@ -818,22 +818,22 @@ def _work(name: str, count: int) -> None:
         print(_cpu_s(_run, job, count) - _cpu_s(_run, job, 10), flush=True)
 
 
-def _beside(folder: Path, names: list[str], count: int, rounds: int) -> None:
+def _beside(directory: Path, names: list[str], count: int, rounds: int) -> None:
     """Print what jobs take here, in terms of what they take by the sources of another checkout."""
     here = Path(__file__).resolve().parent.parent
     print("| job | CPU s there | here | here / there |\n|---|---|---|---|")
     for name in names:
-        sides = {home: _worker(home, name, count) for home in (folder, here)}
+        sides = {home: _worker(home, name, count) for home in (directory, here)}
         pairs = []
         for turn in range(rounds):
             used = {}
-            for home in (folder, here) if turn % 2 else (here, folder):
+            for home in (directory, here) if turn % 2 else (here, directory):
                 worker = sides[home]
                 assert worker.stdin is not None and worker.stdout is not None, "they are pipes"
                 worker.stdin.write("\n")
                 worker.stdin.flush()
                 used[home] = float(worker.stdout.readline())
-            pairs.append((used[folder], used[here]))
+            pairs.append((used[directory], used[here]))
         for worker in sides.values():
             worker.communicate()
         there_s, here_s = (statistics.median(side) for side in zip(*pairs, strict=True))

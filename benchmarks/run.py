@@ -136,12 +136,12 @@ def free_port() -> int:
 class Cluster:
     """A standalone cluster of this checkout: one JobManager, two TaskManagers of one slot."""
 
-    def __init__(self, folder: str, *options: str) -> None:
+    def __init__(self, directory: str, *options: str) -> None:
         rpc, rest = free_port(), free_port()
         self.rest = f"127.0.0.1:{rest}"
-        self.environment = {"FLOW_PID_DIR": folder, "FLOW_LOG_DIR": folder}
+        self.environment = {"FLOW_PID_DIR": directory, "FLOW_LOG_DIR": directory}
         self._options = ["-D", f"jobmanager.rpc.port={rpc}", "-D", f"rest.port={rest}", *options]
-        self._folder = Path(folder)
+        self._directory = Path(directory)
 
     def script(self, name: str, *arguments: str) -> None:
         """Run one of the cluster scripts."""
@@ -167,15 +167,17 @@ class Cluster:
 
     def cpu_s(self) -> float:
         """CPU seconds that its processes used so far."""
-        pids = [int(pid) for file in self._folder.glob("*.pid") for pid in file.read_text().split()]
+        pids = [
+            int(pid) for file in self._directory.glob("*.pid") for pid in file.read_text().split()
+        ]
         return measure.tree_cpu_s(pids)
 
 
 @contextmanager
 def cluster(*options: str):
     """A running standalone cluster with these options of its scripts."""
-    with tempfile.TemporaryDirectory() as folder:
-        one = Cluster(folder, *options)
+    with tempfile.TemporaryDirectory() as directory:
+        one = Cluster(directory, *options)
         try:
             one.start()
             yield one

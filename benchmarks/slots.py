@@ -89,9 +89,9 @@ def occupied_mib(pid: int) -> float:
     return int(found.group(1)) / 1024 if found else 0.0
 
 
-def processes(folder: Path, daemon: str) -> dict[int, str]:
+def processes(directory: Path, daemon: str) -> dict[int, str]:
     """The processes of the cluster below its `daemon`s: "standalonesession" or "taskexecutor"."""
-    files = folder.glob(f"*{daemon}*.pid")
+    files = directory.glob(f"*{daemon}*.pid")
     return tree([int(pid) for file in files for pid in file.read_text().split()])
 
 
@@ -100,7 +100,7 @@ class Jobs:
 
     def __init__(self, cluster: Any) -> None:
         self.cluster = cluster
-        self.folder = Path(cluster.environment["FLOW_PID_DIR"])
+        self.directory = Path(cluster.environment["FLOW_PID_DIR"])
 
     def ask(self, path: str) -> Any:
         """What REST answers."""
@@ -142,7 +142,7 @@ def with_slots(slots: int, seconds: float) -> None:
                 if done["status"] == "COMPLETED"
             ]
             read = jobs.ask(f"/jobs/{job_id}")["vertices"][1]["metrics"]["read-records"]
-            every = map(occupied_mib, processes(jobs.folder, "taskexecutor"))
+            every = map(occupied_mib, processes(jobs.directory, "taskexecutor"))
             slot_mib = median(sorted(every)[-slots:])
     shown = f"{median(lasted):.1f} s [{min(lasted):.1f}..{max(lasted):.1f}]" if lasted else "none"
     print(f"| {slots} slots | checkpoints {shown} | a slot {slot_mib:.0f} MiB | {read:,} records |")
@@ -157,7 +157,7 @@ def with_jobs(number: int) -> int:
     with cluster("-D", f"taskmanager.numberOfTaskSlots={each}", "-D", memory) as started:
         jobs = Jobs(started)
         jobs.submit("wait", number, 1)
-        found = processes(jobs.folder, "standalonesession")
+        found = processes(jobs.directory, "standalonesession")
         mib = sum(map(occupied_mib, found))
     print(f"| {number} jobs | JobManager {mib:.0f} MiB in {len(found)} processes |")
     return 1 if mib > JOB_MANAGER_MIB_MAX else 0

@@ -1,7 +1,7 @@
 """Queries of SQL, here and in Flink SQL.
 
     scripts/bench sql [--rounds 3] [--records 1000000] [--only NAME ...]
-    scripts/bench sql --beside FOLDER [...]
+    scripts/bench sql --beside DIRECTORY [...]
 
 Both read the same CSV file, at parallelism 1, and take turns. What counts is CPU a record, less
 that of a job on ten rows; Flink's is its third, warm run in one JVM. `--beside` runs another
@@ -65,8 +65,8 @@ QUERIES = {
 
 def bids(count: int) -> Path:
     """A file of bids, a thousand a second of event time."""
-    data.FOLDER.mkdir(exist_ok=True)
-    path = data.FOLDER / f"bids_{count}.csv"
+    data.DIRECTORY.mkdir(exist_ok=True)
+    path = data.DIRECTORY / f"bids_{count}.csv"
     if not path.exists():
         rng = random.Random(7)
         channels = ["apple", "google", "facebook", "baidu"]
@@ -84,7 +84,7 @@ def bids(count: int) -> Path:
 def statements(name: str) -> Path:
     """A file with the statements of a query, for both sides."""
     columns, query = QUERIES[name]
-    path = data.FOLDER / f"{name.replace(' ', '_')}.sql"
+    path = data.DIRECTORY / f"{name.replace(' ', '_')}.sql"
     sink = f"CREATE TABLE sink ({columns}) WITH ('connector' = 'blackhole')"
     path.write_text(";\n".join([_BIDS, sink, f"INSERT INTO sink {query}"]))
     return path
@@ -107,9 +107,9 @@ def execute(script: Path, file: str) -> None:
 
 def _flowyarn(home: Path, name: str, count: int, command: Sequence[str]) -> run.Contender:
     """A checkout of flowyarn."""
-    folders = os.pathsep.join(map(str, (run.HERE, home, home / "engine")))
+    directories = os.pathsep.join(map(str, (run.HERE, home, home / "engine")))
     path, tiny = str(bids(count)), str(bids(10))
-    return run.process(name, count, *command, path, fixed=(*command, tiny), PYTHONPATH=folders)
+    return run.process(name, count, *command, path, fixed=(*command, tiny), PYTHONPATH=directories)
 
 
 def main() -> None:

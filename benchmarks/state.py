@@ -90,7 +90,7 @@ def counted(kind: str, rows: list[tuple[str, int]]) -> float:
     with harness(Counting(), kind) as one:
         begun = cpu_s()
         for first in range(0, len(rows), SUB_BATCH):
-            one.feed_batch(RecordBatch.from_rows(rows[first : first + SUB_BATCH]))
+            one.process_batch(RecordBatch.from_rows(rows[first : first + SUB_BATCH]))
         return cpu_s() - begun
 
 
@@ -136,7 +136,7 @@ def bare_rocksdict(keys: int) -> float:
     from rocksdict import BlockBasedOptions, Cache, Options, Rdict, WriteBufferManager, WriteOptions
 
     rows = records(keys)
-    folder = tempfile.mkdtemp()
+    directory = tempfile.mkdtemp()
     options, table, cache = Options(raw_mode=True), BlockBasedOptions(), Cache(MEMORY_BYTES)
     options.create_if_missing(True)
     table.set_block_cache(cache)
@@ -147,7 +147,7 @@ def bare_rocksdict(keys: int) -> float:
     )
     without_log = WriteOptions()
     without_log.disable_wal = True  # type: ignore[assignment,method-assign]
-    database = Rdict(folder, options)
+    database = Rdict(directory, options)
     database.set_write_options(without_log)
     begun = cpu_s()
     out: list[Any] = []
@@ -161,7 +161,7 @@ def bare_rocksdict(keys: int) -> float:
             out = []
     used = cpu_s() - begun
     database.close()
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
     return used
 
 
@@ -190,8 +190,8 @@ def timers_of(keys: int, register: bool) -> float:
     with harness(Remind(), "hashmap") as one:
         begun = cpu_s()
         for first in range(0, len(rows), SUB_BATCH):
-            one.feed_batch(RecordBatch.from_rows(rows[first : first + SUB_BATCH]))
-        one.watermark(1_000_000)
+            one.process_batch(RecordBatch.from_rows(rows[first : first + SUB_BATCH]))
+        one.process_watermark(1_000_000)
         return cpu_s() - begun
 
 

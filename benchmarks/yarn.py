@@ -141,15 +141,15 @@ def session(program: Path, rounds: int) -> dict[str, list[float]]:
         figures.setdefault(what, []).append(figure)
 
     try:
-        note("TaskManager and zygote, no slot in use (MB)", memory(cluster, "yarn_task_manager"))
+        note("TaskManager and zygote, no slot in use (MB)", memory(cluster, "yarn.task_manager"))
         for _ in range(rounds):
             job_id = find(r"[0-9a-f]{32}", flow("run", "-d", "-p", 2, *named, program))
             received, ran = running(cluster, job_id)
             note("from the JobGraph to all tasks RUNNING (s)", ran - received)
-            note("TaskManager, zygote, two slots (MB)", memory(cluster, "yarn_task_manager"))
+            note("TaskManager, zygote, two slots (MB)", memory(cluster, "yarn.task_manager"))
             note("flow list (s)", timed(lambda: flow("list", *named)))
             flow("cancel", *named, job_id)
-            note("JobManager (MB)", memory(cluster, "yarn_job_manager"))
+            note("JobManager (MB)", memory(cluster, "yarn.job_manager"))
     finally:
         subprocess.run([command[0], "-id", cluster.application_id], input=b"stop\n", check=True)
         wait_for_end(cluster)
@@ -186,8 +186,8 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     rounds = parser.parse_args().rounds
     assert os.environ.get("HADOOP_CONF_DIR"), 'first: eval "$(scripts/hadoop env)"'
-    with tempfile.TemporaryDirectory() as folder:
-        program = Path(folder, "job.py")
+    with tempfile.TemporaryDirectory() as directory:
+        program = Path(directory, "job.py")
         program.write_text(JOB)
         cluster_of_its_own(program)
         alone, ours, uploads = [], [], []

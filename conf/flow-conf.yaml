@@ -18,7 +18,7 @@ taskmanager.bind-host: 127.0.0.1
 # taskmanager.host: worker-1
 
 # Where the JobManager keeps its jobs: one that is started after it goes on with them. Not set, each
-# cluster has a folder in ~/.flowyarn/jobs.
+# cluster has a directory in ~/.flowyarn/jobs.
 # high-availability.storageDir: /var/lib/flowyarn
 
 # ---- What a cluster has ----------------------------------------------------------------------
@@ -51,9 +51,9 @@ rest.bind-address: 127.0.0.1
 # Whether the dashboard offers to cancel jobs.
 # web.cancel.enable: true
 
-# ---- Folders ---------------------------------------------------------------------------------
+# ---- Directories ---------------------------------------------------------------------------------
 
-# Temporary files; the system's folder when not set.
+# Temporary files; the system's directory when not set.
 # io.tmp.dirs: /tmp
 
 # Logs of the processes; `log` beside the installation when not set.

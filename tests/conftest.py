@@ -25,16 +25,16 @@ settings.load_profile("flowyarn")
 
 
 @pytest.fixture(scope="session", autouse=True)
-def temporary_folder() -> Iterator[None]:
-    """A temporary folder of the run's own, and a run folder in it: else `flow` would find the
+def temporary_directory() -> Iterator[None]:
+    """A temporary directory of the run's own, and a run directory in it: else `flow` would find the
     session on YARN, perhaps ended, that whoever runs the tests has started. Its name is short: Unix
     sockets lie below it.
     """
     multiprocessing.util.get_temp_dir()  # its own goes when this process does, after ours
-    folder = scratch_directory()
+    directory = scratch_directory()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("TMPDIR", str(folder))
-        patch.setenv("FLOW_RUN_DIR", f"{folder}/run")
+        patch.setenv("TMPDIR", str(directory))
+        patch.setenv("FLOW_RUN_DIR", f"{directory}/run")
         patch.setattr(tempfile, "tempdir", None)
         yield
-    shutil.rmtree(folder, ignore_errors=True)
+    shutil.rmtree(directory, ignore_errors=True)

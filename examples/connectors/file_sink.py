@@ -1,4 +1,4 @@
-"""Sensor readings to Parquet files, a folder for each sensor, few files rather than many.
+"""Sensor readings to Parquet files, a directory for each sensor, few files rather than many.
 
 python examples/connectors/file_sink.py --output /tmp/readings
 python -c 'import pyarrow.dataset as d; print(d.dataset("/tmp/readings").to_table())'
@@ -27,7 +27,7 @@ READING = Types.ROW_NAMED(
 
 
 class BySensor(BucketAssigner):
-    """Readings of sensor_1 go to the folder `sensor_1`."""
+    """Readings of sensor_1 go to the directory `sensor_1`."""
 
     def get_bucket_id(self, element, processing_time_ms):
         return element[0]
@@ -40,7 +40,9 @@ def parse(line):
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("--output", required=True, help="the folder, which is made: a path or URL")
+    parser.add_argument(
+        "--output", required=True, help="the directory, which is made: a path or URL"
+    )
     options = parser.parse_args()
 
     # Each subtask completes a file for each sensor at every checkpoint. They stay hidden until

@@ -28,9 +28,9 @@ def main():
     servers = parser.parse_args().servers
     topic = f"readings-{uuid.uuid4().hex[:8]}"
     fill(servers, topic)
-    with tempfile.TemporaryDirectory() as folder:
-        copy(servers, topic, folder)
-        query(folder)
+    with tempfile.TemporaryDirectory() as directory:
+        copy(servers, topic, directory)
+        query(directory)
 
 
 def fill(servers, topic):
@@ -44,7 +44,7 @@ def fill(servers, topic):
     producer.flush()
 
 
-def copy(servers, topic, folder):
+def copy(servers, topic, directory):
     """The job: each checkpoint adds a snapshot to the table."""
     tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
     tables.get_config().set("execution.checkpointing.interval", "1 min")
@@ -55,7 +55,7 @@ def copy(servers, topic, folder):
             'scan.startup.mode' = 'earliest-offset', 'scan.bounded.mode' = 'latest-offset')""")
     tables.execute_sql(f"""
         CREATE CATALOG lake WITH ('type' = 'iceberg', 'catalog-type' = 'jdbc',
-            'uri' = 'jdbc:sqlite:{folder}/catalog.db', 'warehouse' = '{folder}')""")
+            'uri' = 'jdbc:sqlite:{directory}/catalog.db', 'warehouse' = '{directory}')""")
     tables.execute_sql("CREATE DATABASE lake.plant")
     tables.execute_sql("""
         CREATE TABLE lake.plant.readings (sensor STRING, at_ms BIGINT, temperature DOUBLE)
@@ -63,9 +63,9 @@ def copy(servers, topic, folder):
     tables.execute_sql("INSERT INTO lake.plant.readings SELECT * FROM messages").wait()
 
 
-def query(folder):
+def query(directory):
     """Nothing of flowyarn's: pyiceberg finds the table, DuckDB computes."""
-    catalog = load_catalog("lake", uri=f"sqlite:///{folder}/catalog.db")
+    catalog = load_catalog("lake", uri=f"sqlite:///{directory}/catalog.db")
     duckdb = catalog.load_table("plant.readings").scan().to_duckdb("readings")
     found = duckdb.sql("SELECT sensor, count(*), max(temperature) FROM readings GROUP BY 1")
     for sensor, count, highest in sorted(found.fetchall()):

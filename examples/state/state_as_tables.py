@@ -61,7 +61,7 @@ def savepoint_of(file, path):
     return writer.write(path)
 
 
-def run(savepoint, folder):
+def run(savepoint, directory):
     """Start the job from a savepoint, and stop it with another one."""
     start = Configuration().set_string("execution.state-recovery.path", savepoint)  # flow run -s
     env = StreamExecutionEnvironment.get_execution_environment(start)
@@ -72,14 +72,14 @@ def run(savepoint, folder):
     with points.execute_and_collect("points") as lines:
         for _ in PURCHASES:
             print(next(lines))
-        return lines.get_job_client().stop_with_savepoint(False, folder).result()
+        return lines.get_job_client().stop_with_savepoint(False, directory).result()
 
 
 def main():
-    with tempfile.TemporaryDirectory() as folder:
-        file = Path(folder, "customers.parquet")
+    with tempfile.TemporaryDirectory() as directory:
+        file = Path(directory, "customers.parquet")
         parquet.write_table(pa.table({"customer": ["ann", "bob"], "points": [100, 50]}), file)
-        savepoint = run(savepoint_of(file, f"{folder}/begin"), folder)
+        savepoint = run(savepoint_of(file, f"{directory}/begin"), directory)
         table = SavepointReader.read(savepoint).state("points", "total").to_table()
         for row in table.sort_by("key").to_pylist():
             print(f"in the savepoint: {row['key']} {row['value']}")

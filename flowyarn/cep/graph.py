@@ -19,7 +19,7 @@ from flowyarn.cep.pattern import GROUP_NAME, Condition, Contiguity, Stage, Stage
 from flowyarn.errors import ProgramError
 
 
-class Look(Protocol):
+class ConditionContext(Protocol):
     """An event as one match in the making sees it, which is the context of conditions."""
 
     value: Any
@@ -29,10 +29,10 @@ class Look(Protocol):
 
 
 #: Tells whether an edge may be taken with an event.
-Test = Callable[[Look], bool]
+Test = Callable[[ConditionContext], bool]
 
 
-def always(look: Look) -> bool:
+def always(look: ConditionContext) -> bool:
     """An edge that is open for any event."""
     return True
 

@@ -30,7 +30,7 @@ _NEVER: Final = float("inf")
 _WALL_CLOCK: Final = SystemClock()
 
 
-class Taken(NamedTuple):
+class MatchedEvent(NamedTuple):
     """An event of a match."""
 
     stage: str
@@ -48,7 +48,7 @@ class Run(NamedTuple):
     #: The times of the first and the last event, ms.
     start_time: int = 0
     last_time: int = 0
-    taken: tuple[Taken, ...] = ()
+    taken: tuple[MatchedEvent, ...] = ()
     #: The time after which the run is given up, ms.
     deadline: float = _NEVER
 
@@ -217,7 +217,7 @@ class NFA:
         runs: list[Run] = []
         for edge in edges:
             if edge.action is Action.TAKE:
-                event = Taken(edge.source.name, look.event_id, look.value)
+                event = MatchedEvent(edge.source.name, look.event_id, look.value)
                 taken = run._replace(taken=(*run.taken, event), last_time=look.time)
                 if begins:
                     taken = taken._replace(start=look.event_id, start_time=look.time)

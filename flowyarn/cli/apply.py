@@ -1,4 +1,4 @@
-"""`flow apply`: a folder of jobs becomes what a cluster runs."""
+"""`flow apply`: a directory of jobs becomes what a cluster runs."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
 if TYPE_CHECKING:
     from flowyarn.tools.apply.manifest import JobSpec, Manifest
-    from flowyarn.tools.apply.plan import Change, Found, Wanted
+    from flowyarn.tools.apply.plan import Change, DesiredJob, ObservedJob
     from flowyarn.tools.apply.upgrades import Upgrades
     from flowyarn.tools.launch import Submission
 
 
 @click.command("apply", cls=FlowCommand)
-@click.argument("folder", type=click.Path(exists=True, path_type=Path))
+@click.argument("directory", type=click.Path(exists=True, path_type=Path))
 @click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
 @click.option(
     "--rehearse",
@@ -38,14 +38,14 @@ if TYPE_CHECKING:
 @click.option(
     "--prune",
     is_flag=True,
-    help="Stop jobs that are not in the folder any more, with a savepoint.",
+    help="Stop jobs that are not in the directory any more, with a savepoint.",
 )
 @allow_option
 @timeout_option
 @cluster_options
 @application_options
 def apply(
-    folder: Path,
+    directory: Path,
     dry_run: bool,
     rehearse: bool,
     prune: bool,
@@ -54,7 +54,7 @@ def apply(
     cluster: ClusterOptions,
     yarn: YarnOptions,
 ) -> int:
-    """Has a cluster run the jobs of FOLDER, which its jobs.yaml names.
+    """Has a cluster run the jobs of DIRECTORY, which its jobs.yaml names.
 
     New ones are started. Changed ones are stopped with a savepoint, and go on from it; if the new
     version does not come up, the old one does. What has not changed runs on.
@@ -70,16 +70,16 @@ def apply(
     if allowed and not (dry_run or rehearse):
         raise UsageError("--allow needs --dry-run or --rehearse")
     allowed = with_absolute_paths(allowed)  # programs run in the manifest's directory
-    manifest = read_manifest(folder)
+    manifest = read_manifest(directory)
     if not (cluster.target or cluster.jobmanager or cluster.executor or yarn.application_id):
         cluster = replace(cluster, target=manifest.target)
     refuse_clusters_of_one_job(cluster, yarn, "`flow apply`")
     if named := cluster.config_dir or os.environ.get("FLOW_CONF_DIR"):
-        # Programs run in their folder, where a relative path leads elsewhere.
+        # Programs run in their directory, where a relative path leads elsewhere.
         cluster = replace(cluster, config_dir=os.path.abspath(named))
     rest = cluster_client(cluster, yarn)
     upgrades = Upgrades(rest, timeout_s=timeout_s, say=click.echo)
-    with contextlib.chdir(manifest.folder), tempfile.TemporaryDirectory() as scratch:
+    with contextlib.chdir(manifest.directory), tempfile.TemporaryDirectory() as scratch:
         # The comparison never executes DDL, so the tables of unchanged jobs are left alone.
         exempt = allowed if dry_run or rehearse else (EVERYTHING,)
         built = _build_all(manifest, manifest.jobs, cluster, yarn, Path(scratch, "plan"), exempt)
@@ -109,8 +109,8 @@ def apply(
 
 
 def _from_earlier_applications(
-    manifest: Manifest, known: Sequence[Found], cluster: ClusterOptions, yarn: YarnOptions
-) -> list[Found]:
+    manifest: Manifest, known: Sequence[ObservedJob], cluster: ClusterOptions, yarn: YarnOptions
+) -> list[ObservedJob]:
     """Return what other YARN applications ran last for the entries that are not running here."""
     from msgspec.structs import replace as replace_fields
 
@@ -136,7 +136,7 @@ def _build_all(
     yarn: YarnOptions,
     scratch: Path,
     allowed: Sequence[str] | None,
-) -> dict[str, tuple[Wanted, Submission]]:
+) -> dict[str, tuple[DesiredJob, Submission]]:
     """Run the programs to build their jobs, in read-only mode unless `allowed` is None."""
     scratch.mkdir()
     built = {}
@@ -158,11 +158,11 @@ def _build(
     yarn: YarnOptions,
     path: Path,
     allowed: Sequence[str] | None,
-) -> tuple[Wanted, Submission]:
+) -> tuple[DesiredJob, Submission]:
     import msgspec
 
     from flowyarn.tools.apply.discovery import mark
-    from flowyarn.tools.apply.plan import Wanted
+    from flowyarn.tools.apply.plan import DesiredJob
     from flowyarn.tools.apply.versions import version_of
 
     # Options of `-D` hold for every job, as if they stood in the file.
@@ -174,7 +174,7 @@ def _build(
     version = version_of(spec, Path(os.curdir), submission.graph)
     mark(submission.graph, manifest.name, spec, version)
     submission.graph.allow_non_restored_state = spec.allow_non_restored_state
-    return Wanted(spec, version), submission
+    return DesiredJob(spec, version), submission
 
 
 def _program_of(spec: JobSpec) -> ProgramOptions:
@@ -221,7 +221,7 @@ def _rehearse(
 
 
 def _carry_out(
-    upgrades: Upgrades, change: Change, built: dict[str, tuple[Wanted, Submission]]
+    upgrades: Upgrades, change: Change, built: dict[str, tuple[DesiredJob, Submission]]
 ) -> None:
     from flowyarn.tools.apply.manifest import STATELESS
     from flowyarn.tools.apply.plan import Action

@@ -19,7 +19,7 @@ from flowyarn.cli.yarn_options import run_options
 from flowyarn.errors import FlowyarnError, UsageError
 from flowyarn.system.read_only import read_only_environment
 from flowyarn.system.text import printable
-from flowyarn.tools.debug.failed_jobs import folder_of
+from flowyarn.tools.debug.failed_jobs import directory_of
 from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
 
 #: Environment variables by which the child process gets its task; see
@@ -34,14 +34,14 @@ RESULT_SUFFIX = ".result"
 _NEEDS = {
     "--operator": ("--record",),
     **dict.fromkeys(("--record", "--key", "--timestamp", "--input"), ("--operator",)),
-    "--since": ("--operator", "--replay"),
+    "--fromSavepoint": ("--operator", "--replay"),
 }
 #: Options -> those that would have no meaning beside them.
 _EXCLUDES = {
-    "--operator": ("--replay", "--case", "--list", "--number", "--keep", "--test", "--mask"),
+    "--operator": ("--replay", "--case", "--list", "--number", "--output", "--test", "--mask"),
     "--replay": ("--case", "--list", "--number"),
-    "--list": ("--number", "--keep", "--test", "--mask", "--listen", "--allow"),
-    "--keep": ("--test", "--listen"),
+    "--list": ("--number", "--output", "--test", "--mask", "--listen", "--allow"),
+    "--output": ("--test", "--listen"),
 }
 
 if TYPE_CHECKING:
@@ -78,8 +78,10 @@ class _DebugCommand(FlowCommand):
     metavar="N",
     help="Which call of that list; else the last one.",
 )
-@click.option("--case", metavar="FILE", help="A call that --keep has written, in place of JOB.")
-@click.option("--keep", metavar="FILE", help="Write the call into a file, and open nothing.")
+@click.option("--case", metavar="FILE", help="A call that --output has written, in place of JOB.")
+@click.option(
+    "--output", "output_file", metavar="FILE", help="Write the call into a file, and open nothing."
+)
 @click.option("--test", metavar="FILE", help="Write a test that makes the call with PROGRAM.")
 @click.option(
     "--mask",
@@ -119,7 +121,8 @@ class _DebugCommand(FlowCommand):
 )
 @click.option(
     "-s",
-    "--since",
+    "--fromSavepoint",
+    "from_savepoint",
     metavar="PATH",
     help="With --operator or --replay: that savepoint or checkpoint.",
 )
@@ -138,7 +141,7 @@ def debug(
     lists: bool,
     number: int,
     case: str | None,
-    keep: str | None,
+    output_file: str | None,
     test: str | None,
     masked: tuple[str, ...],
     replays: bool,
@@ -148,7 +151,7 @@ def debug(
     key: str | None,
     timestamp_ms: int | None,
     input_number: int,
-    since: str | None,
+    from_savepoint: str | None,
     listen: int | None,
     result: str | None,
     program: ProgramOptions,
@@ -157,7 +160,7 @@ def debug(
 ) -> int:
     """Opens pdb where a function of a job has failed, with that record and its key's state.
 
-    JOB is a job's id or name, or the folder of its checkpoints; without it, the job that failed
+    JOB is a job's id or name, or the directory of its checkpoints; without it, the job that failed
     last on this machine. With a PROGRAM behind it, the function is called as the program has it
     now, and pdb opens if it still fails.
     """
@@ -176,7 +179,7 @@ def debug(
     with tempfile.TemporaryDirectory(prefix="flowyarn-debug-") as temporary:
         path = Path(temporary, "call")
         given = path.with_name(path.name + RESULT_SUFFIX)
-        folder: Path | None = None
+        directory: Path | None = None
         if operator is not None or replays:
             from flowyarn.tools.debug.state_replay import DebuggedJob
 
@@ -185,19 +188,20 @@ def debug(
             if operator is not None:
                 said = {"operator": operator, "record": record, "key": key}
                 more = {"timestamp_ms": timestamp_ms, "input_index": input_number - 1}
-                _write(path, debugged.own_record(since, **said, **more))
+                _write(path, debugged.own_record(from_savepoint, **said, **more))
                 return _call(path, version, cluster, yarn, allowed) or int(not given.exists())
-            if (folder := debugged.replay(version, since, allowed)) is None:
-                if keep or test:
+            if (directory := debugged.replay(version, from_savepoint, allowed)) is None:
+                if output_file or test:
                     raise FlowyarnError(
                         "no function fails, so there is no call to write down",
-                        hint="replay the deployed program with --keep FILE, then go on with --case",
+                        hint="replay the deployed program with --output FILE, then go on with "
+                        "--case",
                     )
                 click.echo("No function fails.")
                 return 0
         elif case is None:
-            folder = folder_of(job, cluster, yarn, Path(temporary))
-        calls = [Path(case or "")] if folder is None else calls_of(folder)
+            directory = directory_of(job, cluster, yarn, Path(temporary))
+        calls = [Path(case or "")] if directory is None else calls_of(directory)
         if lists:
             for index, one in enumerate(calls, 1):
                 click.echo(printable(f"{index:>4}  {FailedCall.of_file(one).summary()}"))
@@ -206,16 +210,19 @@ def debug(
             raise UsageError(f"the job has {len(calls)} calls", hint="--list shows them")
         call = FailedCall.of_file(calls[number - 1])
         original, call = call, call.masked(masked) if masked else call
-        if keep is not None:
-            _write(Path(keep), call.text + "\n")
-            click.echo(f"The call is in {keep}: flow debug --case {keep} PROGRAM makes it again.")
+        if output_file is not None:
+            _write(Path(output_file), call.text + "\n")
+            click.echo(
+                f"The call is in {output_file}: flow debug --case {output_file} PROGRAM makes it "
+                "again."
+            )
             return 0
         for line in call.describe():
             click.echo(printable(line))
         _write(path, call.text)
         if case is None:
             os.environ[TRUSTED_VARIABLE] = "1"
-        version = _version(program, folder)
+        version = _version(program, directory)
         code = _call(path, version, cluster, yarn, allowed, alone=result is not None)
         if result is not None and given.exists():
             shutil.copyfile(given, result)
@@ -270,21 +277,21 @@ def _check_listens(port: int) -> None:
         ) from error
 
 
-def _version(program: ProgramOptions, folder: Path | None) -> ProgramOptions | Path:
-    """The program that is named, else the deployed one in a folder.
+def _version(program: ProgramOptions, directory: Path | None) -> ProgramOptions | Path:
+    """The program that is named, else the deployed one in a directory.
 
     Raises:
         UsageError: there is neither.
     """
     if program.program or program.module or program.python:
         return program
-    if folder is None:
+    if directory is None:
         raise UsageError(
             "the program is missing",
             detail="a case has none, nor has a job that ended without a failure of a function",
             hint="name it at the end of the command: flow debug ... job.py",
         )
-    return folder
+    return directory
 
 
 def _call(
@@ -299,7 +306,7 @@ def _call(
     """Make the call of a file in a child process; its exit code.
 
     Args:
-        version: the program as it is now, or the folder of the deployed one.
+        version: the program as it is now, or the directory of the deployed one.
         allowed: The targets that are exempt from read-only mode.
         alone: nobody is there to debug it.
     """

@@ -88,7 +88,7 @@ def _archived(properties: Mapping[str, str], config_dir: str | None) -> dict[str
     from flowyarn.config.file import load_configuration
 
     configuration = load_configuration(config_dir, properties).to_dict()
-    if not {options.HISTORY_FOLDERS.key, options.ARCHIVE_FOLDER.key} & configuration.keys():
+    if not {options.HISTORY_DIRECTORIES.key, options.ARCHIVE_DIRECTORY.key} & configuration.keys():
         return {}
     from flowyarn_engine.entrypoint.archived_jobs import archived_overviews
 

@@ -80,7 +80,7 @@ def logs(
     """
     from flowyarn.client.logs.lines import parse_since
     from flowyarn.client.logs.processes import Processes, process_of_task_manager
-    from flowyarn.client.logs.view import Choice, LogView
+    from flowyarn.client.logs.view import LogFilter, LogView
     from flowyarn.system.clock import SystemClock
 
     if sum((only_jobmanager, taskmanager is not None, container is not None)) > 1:
@@ -93,7 +93,7 @@ def logs(
         yarn = replace(yarn, application_id=whose)
     cluster = ClusterOptions(**of_cluster)
     now = SystemClock().now_ms() / 1000
-    choice = Choice(
+    choice = LogFilter(
         files=file,
         since=None if since is None else parse_since(since, now),
         grep=tuple(_pattern(one) for one in (grep, job) if one),

@@ -128,7 +128,9 @@ def _surroundings(error: OSError) -> FlowyarnError | None:
     try:
         os.getcwd()
     except OSError:
-        return FlowyarnError("the working folder does not exist any more", hint="`cd` to another")
+        return FlowyarnError(
+            "the working directory does not exist any more", hint="`cd` to another"
+        )
     return None
 
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-_FOLDER_VARIABLE = "FLOW_CONF_DIR"
+_DIRECTORY_VARIABLE = "FLOW_CONF_DIR"
 
 
 class FlowCommand(click.Command):
@@ -132,8 +132,8 @@ def configuration_options(function: F) -> F:
                 "--configDir",
                 "config_dir",
                 metavar="DIR",
-                callback=_use_folder,
-                help="The folder of flow-conf.yaml (else $FLOW_CONF_DIR, $FLOW_HOME/conf ...).",
+                callback=_use_directory,
+                help="The directory of flow-conf.yaml (else $FLOW_CONF_DIR, $FLOW_HOME/conf ...).",
             ),
             click.option("-v", "--verbose", is_flag=True, help="Show tracebacks of errors."),
         )
@@ -175,14 +175,16 @@ def program_options(function: F) -> F:
                 "python_files",
                 metavar="FILES",
                 multiple=True,
-                help="Files the program imports (.py, .zip, .whl, folders), separated by commas.",
+                help="Files the program imports (.py, .zip, .whl, directories), separated by "
+                "commas.",
             ),
             click.option(
                 "-pyreq",
                 "--pyRequirements",
                 "requirements",
                 metavar="FILE[#DIR]",
-                help="A requirements.txt to install for the job, and a folder of packages for it.",
+                help="A requirements.txt to install for the job, and a directory of packages for "
+                "it.",
             ),
             click.option(
                 "-pyarch",
@@ -190,7 +192,7 @@ def program_options(function: F) -> F:
                 "archives",
                 metavar="FILES",
                 multiple=True,
-                help="Archives to unpack beside the tasks: FILE[#FOLDER], separated by commas.",
+                help="Archives to unpack beside the tasks: FILE[#DIRECTORY], separated by commas.",
             ),
             click.option(
                 "-pyexec",
@@ -211,7 +213,7 @@ def program_options(function: F) -> F:
                 "--pyPythonPath",
                 "python_path",
                 metavar="PATHS",
-                help="Folders on all nodes that the tasks import from, separated by colons.",
+                help="Directories on all nodes that the tasks import from, separated by colons.",
             ),
             click.option(
                 "-p",
@@ -254,29 +256,33 @@ def _of_java(short: str, long: str) -> Callable[[F], F]:
     return click.option(short, long, multiple=True, hidden=True, expose_value=False, callback=warn)
 
 
-def optional_folder(short: str, long: str, *, help: str) -> Callable[[F], F]:
-    """An option whose value may be missing, as the argument `folder`; see `folder_and_job`."""
+def optional_directory(short: str, long: str, *, help: str) -> Callable[[F], F]:
+    """An option whose value may be missing, as the argument `directory`; see
+    `directory_and_job`.
+    """
     return click.option(
-        short, long, "folder", is_flag=False, flag_value="", metavar="DIR", help=help
+        short, long, "directory", is_flag=False, flag_value="", metavar="DIR", help=help
     )
 
 
-def folder_and_job(folder: str | None, job_id: str | None, purpose: str) -> tuple[str | None, str]:
-    """What an `optional_folder` and a job's id stand for.
+def directory_and_job(
+    directory: str | None, job_id: str | None, purpose: str
+) -> tuple[str | None, str]:
+    """What an `optional_directory` and a job's id stand for.
 
     Args:
-        folder: as given; of `-s ID` it is the id, as in Flink.
+        directory: as given; of `-s ID` it is the id, as in Flink.
         job_id: as given.
         purpose: what the id is for, for the error.
 
     Returns:
-        The folder, absolute, or None if none was named; and the id, or its beginning.
+        The directory, absolute, or None if none was named; and the id, or its beginning.
 
     Raises:
         UsageError: there is no id, or it is none.
     """
-    if job_id is None and folder:
-        job_id, folder = folder, None
+    if job_id is None and directory:
+        job_id, directory = directory, None
     if job_id is None:
         raise UsageError(
             f"Missing JobID. Specify a JobID to {purpose}.", hint="`flow list` shows the ids"
@@ -287,11 +293,11 @@ def folder_and_job(folder: str | None, job_id: str | None, purpose: str) -> tupl
             "e.g. fd72014d4c864993a2e5a9287b4a9c5d.",
             hint="`flow list` shows the ids; their first 8 digits are enough",
         )
-    if folder:
+    if directory:
         from flowyarn.io.filesystems import absolute
 
-        folder = absolute(folder)
-    return folder or None, job_id.lower()
+        directory = absolute(directory)
+    return directory or None, job_id.lower()
 
 
 def allow_option(function: F) -> F:
@@ -310,17 +316,19 @@ def json_option(function: F) -> F:
     return click.option("--json", "as_json", is_flag=True, help="Print JSON.")(function)
 
 
-def _use_folder(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
-    """Have all that the command starts find the folder, also what comes later than its values."""
+def _use_directory(ctx: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+    """Have all that the command starts find the directory, also what comes later than its
+    values.
+    """
     if value:
-        before = os.environ.get(_FOLDER_VARIABLE)
-        os.environ[_FOLDER_VARIABLE] = os.path.abspath(value)
+        before = os.environ.get(_DIRECTORY_VARIABLE)
+        os.environ[_DIRECTORY_VARIABLE] = os.path.abspath(value)
 
         @ctx.call_on_close
         def restore() -> None:
-            del os.environ[_FOLDER_VARIABLE]
+            del os.environ[_DIRECTORY_VARIABLE]
             if before is not None:
-                os.environ[_FOLDER_VARIABLE] = before
+                os.environ[_DIRECTORY_VARIABLE] = before
 
     return value
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from flowyarn.cli.completion import job_argument
-from flowyarn.cli.options import FlowCommand, cluster_options, folder_and_job, json_option
+from flowyarn.cli.options import FlowCommand, cluster_options, directory_and_job, json_option
 from flowyarn.cli.yarn_options import application_options
 from flowyarn.errors import FlowyarnError, UsageError
 from flowyarn.tools.options import ClusterOptions, YarnOptions
@@ -58,7 +58,7 @@ def profile(
 
     if output is not None:
         _check(output, as_json)
-    _, job_id = folder_and_job(None, job_id, "profile a job")
+    _, job_id = directory_and_job(None, job_id, "profile a job")
     client = cluster_client(cluster, yarn)
     job_id = whole_id(client, job_id)
     body = {"seconds": seconds, "vertex": vertex and _vertex_id(client, job_id, vertex)}
@@ -95,7 +95,7 @@ def _check(output: str, as_json: bool) -> None:
             hint=f"its name ends with {', '.join((*_PICTURE, *_STACKS))}",
         )
     if not Path(output).absolute().parent.is_dir():
-        raise UsageError(f"there is no folder for {output}")
+        raise UsageError(f"there is no directory for {output}")
 
 
 def _vertex_id(client: RestClient, job_id: str, wanted: str) -> str:

@@ -49,22 +49,24 @@ class _RehearseCommand(FlowCommand):
 )
 @click.option(
     "-s",
-    "--since",
+    "--fromSavepoint",
+    "from_savepoint",
     metavar="PATH",
     help="The savepoint or checkpoint that both versions start from. Without it one is taken of "
     "JOB; with FILE both begin anew.",
 )
 @click.option(
-    "--for",
-    "span",
+    "--duration",
     metavar="DURATION",
     help="How long to wait for input behind a savepoint that was just taken; default: 1 min.",
 )
 @click.option(
-    "--by", metavar="FIELDS", default="", help="The fields that say what a row is about: shop,day."
+    "--key", metavar="FIELDS", default="", help="The fields that say what a row is about: shop,day."
 )
 @allow_option
-@click.option("--keep", metavar="DIR", help="Keep the rows of both versions there, a file a sink.")
+@click.option(
+    "--output-dir", metavar="DIR", help="Keep the rows of both versions there, a file a sink."
+)
 @click.option(
     "--on-cluster",
     is_flag=True,
@@ -83,11 +85,11 @@ class _RehearseCommand(FlowCommand):
 @run_options
 def rehearse(
     against: str,
-    since: str | None,
-    span: str | None,
-    by: str,
+    from_savepoint: str | None,
+    duration: str | None,
+    key: str,
     allowed: tuple[str, ...],
-    keep: str | None,
+    output_dir: str | None,
     on_cluster: bool,
     promote: bool,
     agreed: bool,
@@ -101,11 +103,11 @@ def rehearse(
     Both versions read the same input from the same state; nothing reaches their sinks. The exit
     code is 1 where rows differ, and PROGRAM was not promoted.
     """
-    if span is not None and (since is not None or Path(against).is_file()):
+    if duration is not None and (from_savepoint is not None or Path(against).is_file()):
         raise UsageError(
-            "--for waits for input behind a savepoint that is taken of a job",
-            detail="with --since, or against a program, all input is read that there is",
-            hint="leave --for out",
+            "--duration waits for input behind a savepoint that is taken of a job",
+            detail="with --fromSavepoint, or against a program, all input is read that there is",
+            hint="leave --duration out",
         )
     if agreed and not promote:
         raise UsageError("--yes belongs to --promote")
@@ -114,11 +116,11 @@ def rehearse(
         cluster,
         yarn,
         against,
-        since=since,
-        span=span,
-        by=by,
+        since=from_savepoint,
+        span=duration,
+        by=key,
         allowed=allowed,
-        keep=keep,
+        keep=output_dir,
         on_cluster=on_cluster,
         promote=promote,
         agreed=agreed,
@@ -155,7 +157,7 @@ def rehearse_program(
         FlowyarnError: one of the versions cannot be tried out, or fails.
     """
     from flowyarn.tools.rehearse import report
-    from flowyarn.tools.rehearse.runner import Trials
+    from flowyarn.tools.rehearse.runner import RehearsalRunner
     from flowyarn_engine.entrypoint.job_state import steady
 
     _check_program(program)
@@ -164,7 +166,7 @@ def rehearse_program(
     if on_cluster:
         refuse_clusters_of_one_job(cluster, yarn, "--on-cluster")
     with ending_in_order(), tempfile.TemporaryDirectory(prefix="flowyarn-rehearse-") as temporary:
-        folder = Path(temporary) if keep is None else _empty(Path(keep))
+        directory = Path(temporary) if keep is None else _empty(Path(keep))
         old: Version
         if Path(against).is_file():
             old = _with_program(program, against)
@@ -175,21 +177,21 @@ def rehearse_program(
             since = since or _savepoint(job_id, span or "1 min", cluster, yarn)
         copy = None if on_cluster else Path(temporary, "state")
         savepoint = steady(since, copy)[0] if since else ""
-        trials = Trials(
+        trials = RehearsalRunner(
             cluster=cluster,
             yarn=yarn,
             savepoint=savepoint,
             allowed=tuple(allowed),
-            shared=_shared_folder(savepoint, cluster, yarn) if on_cluster else "",
+            shared=_shared_directory(savepoint, cluster, yarn) if on_cluster else "",
         )
         outcomes = {}
         for name, version in zip(report.RUNS, (old, old, program), strict=True):
-            outcomes[name] = trials.run(version, folder / name)
+            outcomes[name] = trials.run(version, directory / name)
             if (failure := outcomes[name].failure) is not None:
                 which = "new" if name == "new" else "old"
                 raise ProgramError(f"the {which} version fails", detail=failure)
         report.show_costs(outcomes)
-        differs = report.show_rows(folder, tuple(filter(None, map(str.strip, by.split(",")))))
+        differs = report.show_rows(directory, tuple(filter(None, map(str.strip, by.split(",")))))
         if savepoint:
             report.show_open_windows(savepoint)
         if not promote or (differs and not (agreed or _agrees())):
@@ -213,8 +215,8 @@ def _check_program(program: ProgramOptions) -> None:
         find_program(named, entry=program.entry)
 
 
-def _shared_folder(savepoint: str, cluster: ClusterOptions, yarn: YarnOptions) -> str:
-    """A folder that this machine and those of the cluster reach.
+def _shared_directory(savepoint: str, cluster: ClusterOptions, yarn: YarnOptions) -> str:
+    """A directory that this machine and those of the cluster reach.
 
     Raises:
         UsageError: none is known.
@@ -222,20 +224,21 @@ def _shared_folder(savepoint: str, cluster: ClusterOptions, yarn: YarnOptions) -
     from flowyarn.config.options import SAVEPOINT_DIR
     from flowyarn.io.filesystems import absolute
     from flowyarn.tools.targets import find_target
-    from flowyarn_engine.entrypoint.job_state import job_folder
+    from flowyarn_engine.entrypoint.job_state import job_directory
 
     if savepoint:
-        return job_folder(savepoint).rpartition("/")[0]
+        return job_directory(savepoint).rpartition("/")[0]
     if named := find_target(cluster, yarn).configuration.get(SAVEPOINT_DIR.key):
         return absolute(named)
     raise UsageError(
-        "--on-cluster needs a folder for the rows that the cluster and this machine reach",
-        hint=f"name one with -D {SAVEPOINT_DIR.key}=DIR, or a savepoint in one with --since",
+        "--on-cluster needs a directory for the rows that the cluster and this machine reach",
+        hint=f"name one with -D {SAVEPOINT_DIR.key}=DIR, or a savepoint in one with "
+        "--fromSavepoint",
     )
 
 
-def _empty(folder: Path) -> Path:
-    """A folder of this user's alone, with nothing in it: rows may be anybody's secrets.
+def _empty(directory: Path) -> Path:
+    """A directory of this user's alone, with nothing in it: rows may be anybody's secrets.
 
     Raises:
         UsageError: there is something in it.
@@ -243,11 +246,11 @@ def _empty(folder: Path) -> Path:
     """
     from flowyarn.io.filesystems import writing
 
-    with writing(str(folder)):
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    if any(folder.iterdir()):
-        raise UsageError(f"--keep: {folder} is not empty")
-    return folder
+    with writing(str(directory)):
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if any(directory.iterdir()):
+        raise UsageError(f"--output-dir: {directory} is not empty")
+    return directory
 
 
 def _with_program(new: ProgramOptions, path: str) -> ProgramOptions:
@@ -266,7 +269,7 @@ def _with_program(new: ProgramOptions, path: str) -> ProgramOptions:
 def _deployed(
     job: str, cluster: ClusterOptions, yarn: YarnOptions, temporary: Path
 ) -> tuple[str, Path]:
-    """The id of a running job, and the folder of its program.
+    """The id of a running job, and the directory of its program.
 
     Raises:
         FlowyarnError: there is no such job.
@@ -294,7 +297,7 @@ def _savepoint(job_id: str, span: str, cluster: ClusterOptions, yarn: YarnOption
     try:
         wait = parse_duration(span)
     except ValueError as error:
-        raise UsageError(f"--for: {error}") from error
+        raise UsageError(f"--duration: {error}") from error
     client = cluster_client(cluster, yarn)
     path = str(carry_out(client, f"/jobs/{job_id}/savepoints", {})["location"])
     expire_rehearsal_savepoints(path, SystemClock().now_ms())
@@ -325,7 +328,7 @@ def _refuse_applied(deployed: Path) -> None:
 
     if said := DeployedProgram(deployed).graph.configuration.get(APPLIED):
         raise UsageError(
-            f"--promote: the job belongs to the folder {json.loads(said)['folder']}",
+            f"--promote: the job belongs to the directory {json.loads(said)['directory']}",
             hint="rehearse without --promote; then `flow apply` upgrades the job",
         )
 

@@ -35,7 +35,7 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
     "--fromSavepoint",
     "from_savepoint",
     metavar="PATH",
-    help="Start from a savepoint, or a checkpoint: its folder, or its job's for the newest.",
+    help="Start from a savepoint, or a checkpoint: its directory, or its job's for the newest.",
 )
 @click.option(
     "-n",
@@ -54,7 +54,7 @@ from flowyarn.tools.options import DETACHED, ClusterOptions, ProgramOptions, Yar
     help="NO_CLAIM, the default: the job leaves the checkpoint of -s as it is.",
 )
 @click.option(
-    "--replay",
+    "--reprocess-dead-letters",
     metavar="JOB",
     help="Begin with the records that JOB, of which -s is a savepoint, has put aside.",
 )
@@ -67,11 +67,11 @@ def run(
     from_savepoint: str | None,
     allow_non_restored_state: bool,
     claim_mode: str | None,
-    replay: str | None,
+    reprocess_dead_letters: str | None,
 ) -> int:
     """Runs a program.
 
-    PROGRAM is a .py or .sql file, a folder or .zip of a package, or a wheel; - is the standard
+    PROGRAM is a .py or .sql file, a directory or .zip of a package, or a wheel; - is the standard
     input.
     """
     from flowyarn.tools.launch import launch
@@ -85,11 +85,11 @@ def run(
         extra["execution.state-recovery.ignore-unclaimed-state"] = "true"
     if claim_mode:
         extra["execution.state-recovery.claim-mode"] = claim_mode
-    if replay is None:
+    if reprocess_dead_letters is None:
         return launch(program, cluster, yarn, extra)
-    from flowyarn.tools.debug.failed_jobs import folder_of
+    from flowyarn.tools.debug.failed_jobs import directory_of
 
     with tempfile.TemporaryDirectory(prefix="flowyarn-replay-") as temporary:
-        folder = folder_of(replay, cluster, yarn, Path(temporary))
-        extra["execution.state-recovery.put-aside-records"] = str(folder)
+        directory = directory_of(reprocess_dead_letters, cluster, yarn, Path(temporary))
+        extra["execution.state-recovery.dead-letter-path"] = str(directory)
         return launch(program, cluster, yarn, extra)

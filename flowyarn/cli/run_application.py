@@ -25,8 +25,8 @@ def run_application(
 ) -> int:
     """Runs a program on a cluster of its own, main() included.
 
-    PROGRAM is a .py file, a folder or .zip of a package, or a wheel; local:///path/job.py is there
-    already. The target is "yarn-application" (the default) or "kubernetes-application".
+    PROGRAM is a .py file, a directory or .zip of a package, or a wheel; local:///path/job.py is
+    there already. The target is "yarn-application" (the default) or "kubernetes-application".
     """
     from flowyarn.tools.launch import launch
 

@@ -8,9 +8,9 @@ from flowyarn.cli.completion import job_argument
 from flowyarn.cli.options import (
     FlowCommand,
     cluster_options,
-    folder_and_job,
+    directory_and_job,
     json_option,
-    optional_folder,
+    optional_directory,
 )
 from flowyarn.cli.yarn_options import application_options
 from flowyarn.errors import UsageError
@@ -44,7 +44,7 @@ _format = click.option(
 
 @click.command("savepoint", cls=FlowCommand)
 @job_argument
-@click.argument("folder", required=False, metavar="[DIR]")
+@click.argument("directory", required=False, metavar="[DIR]")
 @click.option("-d", "--dispose", "disposed", metavar="PATH", help="Delete that savepoint instead.")
 @_detached
 @click.option("--operator", metavar="UID", help="With inspect: print state of that operator.")
@@ -61,7 +61,7 @@ _format = click.option(
 @application_options
 def savepoint(
     job_id: str | None,
-    folder: str | None,
+    directory: str | None,
     disposed: str | None,
     detached: bool,
     operator: str | None,
@@ -73,15 +73,15 @@ def savepoint(
 ) -> None:
     """Takes a savepoint of a running job.
 
-    That is a copy of all that the job knows, for you to keep. It goes into a new folder in DIR, or
-    in that of execution.checkpointing.savepoint-dir.
+    That is a copy of all that the job knows, for you to keep. It goes into a new directory in DIR,
+    or in that of execution.checkpointing.savepoint-dir.
 
     `flow savepoint inspect PATH` shows what a savepoint or checkpoint holds, and its state.
     """
     if job_id == "inspect":
         from flowyarn.cli.savepoint_content import show
 
-        show(folder, operator, state, output, as_json)
+        show(directory, operator, state, output, as_json)
         return
     if as_json or (operator, state, output) != (None, None, None):
         raise UsageError("--json, --operator, --state and -o are for `flow savepoint inspect PATH`")
@@ -95,10 +95,10 @@ def savepoint(
         carry_out(client, "/savepoint-disposal", {"savepoint-path": path})
         click.echo(f"Savepoint '{path}' disposed.")
         return
-    folder, job_id = folder_and_job(folder, job_id, "trigger a savepoint")
+    directory, job_id = directory_and_job(directory, job_id, "trigger a savepoint")
     client = cluster_client(cluster, yarn)
     job_id = whole_id(client, job_id)
-    path, body = f"/jobs/{job_id}/savepoints", {"target-directory": folder}
+    path, body = f"/jobs/{job_id}/savepoints", {"target-directory": directory}
     if detached:
         click.echo(f"Triggering savepoint in detached mode for job {job_id}.")
         trigger_id = begin(client, path, body)
@@ -111,10 +111,10 @@ def savepoint(
 
 @click.command("stop", cls=FlowCommand)
 @job_argument
-@optional_folder(
+@optional_directory(
     "-p",
     "--savepointPath",
-    help="The folder in which the savepoint gets its own; default: "
+    help="The directory in which the savepoint gets its own; default: "
     "execution.checkpointing.savepoint-dir.",
 )
 @click.option("-d", "--drain", is_flag=True, help="Let all windows and timers fire before.")
@@ -124,7 +124,7 @@ def savepoint(
 @application_options
 def stop(
     job_id: str | None,
-    folder: str | None,
+    directory: str | None,
     drain: bool,
     detached: bool,
     cluster: ClusterOptions,
@@ -137,12 +137,12 @@ def stop(
     """
     from flowyarn.client.operations import begin, carry_out
 
-    folder, job_id = folder_and_job(folder, job_id, "stop a job")
+    directory, job_id = directory_and_job(directory, job_id, "stop a job")
     client = cluster_client(cluster, yarn)
     job_id = whole_id(client, job_id)
     verb = "Draining" if drain else "Suspending"
     click.echo(f'{verb} job "{job_id}" with a CANONICAL savepoint.')
-    path, body = f"/jobs/{job_id}/stop", {"targetDirectory": folder, "drain": drain}
+    path, body = f"/jobs/{job_id}/stop", {"targetDirectory": directory, "drain": drain}
     if detached:
         click.echo(f"Triggering stop-with-savepoint in detached mode for job {job_id}.")
         trigger_id = begin(client, path, body)
@@ -163,7 +163,7 @@ def checkpoint(job_id: str | None, cluster: ClusterOptions, yarn: YarnOptions) -
     """Takes a checkpoint of a running job now."""
     from flowyarn.client.operations import carry_out
 
-    _, job_id = folder_and_job(None, job_id, "trigger a checkpoint")
+    _, job_id = directory_and_job(None, job_id, "trigger a checkpoint")
     client = cluster_client(cluster, yarn)
     job_id = whole_id(client, job_id)
     click.echo(f"Triggering checkpoint for job {job_id}.\nWaiting for response...")
@@ -194,7 +194,7 @@ def rescale(
     """
     from flowyarn.client.operations import wait_done
 
-    _, job_id = folder_and_job(None, job_id, "rescale a job")
+    _, job_id = directory_and_job(None, job_id, "rescale a job")
     client = cluster_client(cluster, yarn)
     job_id = whole_id(client, job_id)
     click.echo(f"Rescaling job {job_id} to parallelism {parallelism}.\nWaiting for response...")

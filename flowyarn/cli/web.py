@@ -12,14 +12,14 @@ from flowyarn.tools.targets import cluster_client
 
 @click.command("web", cls=FlowCommand)
 @click.option(
-    "--view", is_flag=True, help="For people, dashboards and scrapers that may only look."
+    "--read-only", is_flag=True, help="For people, dashboards and scrapers that may only look."
 )
 @cluster_options
 @application_options
-def web(view: bool, cluster: ClusterOptions, yarn: YarnOptions) -> None:
+def web(read_only: bool, cluster: ClusterOptions, yarn: YarnOptions) -> None:
     """Prints the address of a cluster's web page.
 
     It is for a browser of yours, which may do there what you may, but submit jobs. What stands
     behind `#token=` proves that: programs send it as `Authorization: Bearer ...`.
     """
-    click.echo(cluster_client(cluster, yarn).web_address(view=view))
+    click.echo(cluster_client(cluster, yarn).web_address(view=read_only))

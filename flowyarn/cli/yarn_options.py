@@ -23,7 +23,12 @@ _NEW_CLUSTER: tuple[tuple[str, str, dict[str, Any], str], ...] = (
     ("nm", "name", {"metavar": "NAME"}, "The application's name."),
     ("qu", "queue", {"metavar": "QUEUE"}, "The queue to which it is submitted."),
     ("nl", "nodeLabel", {"metavar": "LABEL"}, "The node label of its containers."),
-    ("t", "ship", {"metavar": "PATH", "multiple": True}, "Files or folders for every container."),
+    (
+        "t",
+        "ship",
+        {"metavar": "PATH", "multiple": True},
+        "Files or directories for every container.",
+    ),
     ("at", "applicationType", {"metavar": "TYPE"}, "The application's type, for YARN's lists."),
     ("z", "zookeeperNamespace", {"metavar": "NAME", "hidden": True}, "Refused."),
 )

@@ -91,7 +91,7 @@ def _deploy(values: Mapping[str, str], properties: Mapping[str, str], detached: 
 
 def _attach(values: Mapping[str, str], application_id: str, detached: bool) -> int:
     from flowyarn.common.configuration import Configuration
-    from flowyarn.deployment.status_line import WaitLine
+    from flowyarn.deployment.status_line import StatusLine
     from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
     from flowyarn.deployment.yarn.properties_file import forget, properties_file
     from flowyarn.deployment.yarn.session import attend
@@ -101,7 +101,7 @@ def _attach(values: Mapping[str, str], application_id: str, detached: bool) -> i
     cluster = YarnCluster(values, application_id)
     report = cluster.running()
     if report.user == cluster.hadoop.user:
-        configuration, line = Configuration(values), WaitLine()
+        configuration, line = Configuration(values), StatusLine()
         wanted = ClusterSpecification.from_configuration(configuration)
         StartUp(cluster, configuration, wanted, line).wait_for_job_manager()
         line.clear()
@@ -123,7 +123,7 @@ def _show(cluster: YarnCluster, address: JobManagerAddress) -> None:
 
 
 def _how_to_stop(application_id: str, values: Mapping[str, str]) -> str:
-    # The session's address is in a folder below this one, so the command needs the option, too.
+    # The session's address is in a directory below this one, so the command needs the option, too.
     key = "yarn.staging-directory"
     where = f" -D {key}={values[key]}" if key in values else ""
     return (

@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from flowyarn.client.discovery import StandaloneCluster, find_standalone
-from flowyarn.client.rest_client import Proof, RestClient, parse_address
+from flowyarn.client.rest_client import RestClient, ServerVerification, parse_address
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import FlowyarnError
@@ -132,7 +132,7 @@ class _Secret:
         return self._token or (rest_token(self.bytes) if self.bytes else None)
 
 
-def _proofs(values: Configuration, secret: _Secret) -> list[Proof]:
+def _proofs(values: Configuration, secret: _Secret) -> list[ServerVerification]:
     """By the cluster's own secret, or by an authority that is believed.
 
     The system's authorities only say that the host has its name: it is not told what is made of the
@@ -140,10 +140,10 @@ def _proofs(values: Configuration, secret: _Secret) -> list[Proof]:
     """
     proofs = []
     if secret.bytes is not None:
-        proofs.append(Proof(partial(_pinned, secret.bytes), secret.token()))
+        proofs.append(ServerVerification(partial(_pinned, secret.bytes), secret.token()))
     meant = values.contains(options.SSL_REST_TRUSTSTORE)
     token = secret.token() if meant else values.get(options.REST_TOKEN)
-    return [*proofs, Proof(partial(_believed, values), token)]
+    return [*proofs, ServerVerification(partial(_believed, values), token)]
 
 
 def _pinned(secret: bytes) -> ssl.SSLContext:

@@ -18,14 +18,14 @@ if TYPE_CHECKING:
     from flowyarn_engine.graph import BuiltJob
 
 
-def add_calls(built: BuiltJob, folder: Path) -> None:
+def add_calls(built: BuiltJob, directory: Path) -> None:
     """Add the records to a job that begins with a savepoint of the earlier one.
 
     Those that came behind the savepoint come again by themselves, and are left out.
 
     Args:
         built: the job; it is changed.
-        folder: that of the earlier job, see
+        directory: that of the earlier job, see
             `flowyarn_engine/jobmanager/storage/failed_call_store.py`.
 
     Raises:
@@ -39,11 +39,11 @@ def add_calls(built: BuiltJob, folder: Path) -> None:
         raise ConfigurationError(
             "records that were put aside need the savepoint that they came before",
             detail="from the beginning, the job reads them again by itself",
-            hint="flow run -s SAVEPOINT --replay JOB",
+            hint="flow run -s SAVEPOINT --reprocess-dead-letters JOB",
         )
     checkpoint_id = checkpoint_id_of(graph.savepoint_path)
     operators = {one.id: one for vertex in graph.vertices for one in vertex.operators}
-    for operator_id, calls in _by_operator(folder, checkpoint_id):
+    for operator_id, calls in _by_operator(directory, checkpoint_id):
         operator = operators.get(operator_id)
         if operator is None:
             name = FailedCall(calls[0]).said["operator"]
@@ -59,10 +59,10 @@ def add_calls(built: BuiltJob, folder: Path) -> None:
     graph.blobs[:] = sorted(built.blobs)
 
 
-def _by_operator(folder: Path, checkpoint_id: int) -> Iterator[tuple[str, tuple[str, ...]]]:
+def _by_operator(directory: Path, checkpoint_id: int) -> Iterator[tuple[str, tuple[str, ...]]]:
     """The calls that came before a checkpoint, by the operator that has made them."""
     found: dict[str, list[str]] = {}
-    for path in sorted((folder / "put-aside").glob("[!.]*")):
+    for path in sorted((directory / "put-aside").glob("[!.]*")):
         operator_id, _, after, _ = path.name.split("-")
         if int(after) < checkpoint_id:
             found.setdefault(operator_id, []).append(path.read_text())

@@ -1,7 +1,7 @@
 """Finds the standalone cluster that this user runs on this machine.
 
 Each JobManager that `flow cluster` starts leaves a file `flowyarn-<pid>-standalone.json`
-in the installation's run folder (`system/run_directory.py`) while it runs.
+in the installation's run directory (`system/run_directory.py`) while it runs.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from flowyarn.system.run_directory import ADDRESS_FILES, installation_folder
+from flowyarn.system.run_directory import ADDRESS_FILES, installation_directory
 
 _JOB_MANAGER = b"flowyarn_engine.entrypoint.job_manager"
 
@@ -45,7 +45,7 @@ def find_standalone() -> StandaloneCluster | Stale | None:
     A file of another user's is not believed: it could send programs to a stranger's cluster.
     """
     last: Stale | None = None
-    for path in _newest_first(installation_folder(make=False)):
+    for path in _newest_first(installation_directory(make=False)):
         cluster = _read(path)
         if isinstance(cluster, StandaloneCluster):
             return cluster
@@ -53,9 +53,9 @@ def find_standalone() -> StandaloneCluster | Stale | None:
     return last
 
 
-def _newest_first(folder: Path) -> list[Path]:
+def _newest_first(directory: Path) -> list[Path]:
     files: list[tuple[int, Path]] = []
-    for path in folder.glob(ADDRESS_FILES):
+    for path in directory.glob(ADDRESS_FILES):
         try:
             files.append((path.lstat().st_mtime_ns, path))
         except FileNotFoundError:

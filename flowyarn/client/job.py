@@ -90,16 +90,16 @@ def build_job(pipeline: Pipeline, *, embedded: bool, store: FileStore | None = N
     built.graph.cached_files.extend(files)
     built.graph.owner = user_name()
     _name_checkpoints(built.graph)
-    if folder := Configuration(dict(built.graph.configuration)).get(options.PUT_ASIDE_RECORDS):
+    if directory := Configuration(dict(built.graph.configuration)).get(options.DEAD_LETTER_PATH):
         from flowyarn.client.dead_letter_replay import add_calls
 
-        add_calls(built, Path(folder))
+        add_calls(built, Path(directory))
     _check_time_order(built.graph)
-    _check_put_aside(built.graph)
+    _check_dead_letters(built.graph)
     return built
 
 
-def _check_put_aside(graph: JobGraph) -> None:
+def _check_dead_letters(graph: JobGraph) -> None:
     """Refuse to put records aside where none are kept.
 
     Raises:
@@ -124,9 +124,9 @@ def _check_time_order(graph: JobGraph) -> None:
     configuration = Configuration(dict(graph.configuration))
     by_key = (options.SORTED_INPUTS, options.BATCH_STATE_BACKEND)
     off = [option.key for option in by_key if not configuration.get(option)]
-    if graph.batch and off and configuration.get(options.IN_TIME_ORDER):
+    if graph.batch and off and configuration.get(options.INTERLEAVE_TIMERS):
         raise ConfigurationError(
-            f"{options.IN_TIME_ORDER.key} needs the records of a key together",
+            f"{options.INTERLEAVE_TIMERS.key} needs the records of a key together",
             detail=f"{' and '.join(off)} is false",
             hint="leave that out",
         )
@@ -135,7 +135,7 @@ def _check_time_order(graph: JobGraph) -> None:
 def _name_checkpoints(graph: JobGraph) -> None:
     """Say where checkpoints and savepoints are kept, and which one the job starts from.
 
-    Paths are made absolute: the JobManager runs in another folder.
+    Paths are made absolute: the JobManager runs in another directory.
 
     Raises:
         ConfigurationError: the job cannot start so.
@@ -143,16 +143,16 @@ def _name_checkpoints(graph: JobGraph) -> None:
     """
     configuration = Configuration(dict(graph.configuration))
     for option in (options.CHECKPOINT_DIR, options.SAVEPOINT_DIR, options.FAILED_RECORDS_DIR):
-        folder = configuration.get(option)
-        if folder:
-            graph.configuration[option.key] = absolute(folder)
+        directory = configuration.get(option)
+        if directory:
+            graph.configuration[option.key] = absolute(directory)
     begin = configuration.get(options.RECOVERY_PATH)
     # An empty path comes from an unset shell variable; without this error the job would start
     # without its state.
     if begin == "":
         raise ConfigurationError(
             f"{options.RECOVERY_PATH.key} (`-s`) names no checkpoint",
-            hint="it takes the folder of one: .../chk-17, say",
+            hint="it takes the directory of one: .../chk-17, say",
         )
     if begin and graph.batch:  # in BATCH mode the state of a key is deleted after its last record
         raise ConfigurationError(

@@ -98,13 +98,13 @@ class RestJobClient(JobClient):
     def stop_with_savepoint(
         self, advance_to_end_of_event_time: bool, savepoint_directory: str | None = None
     ) -> CompletableFuture[str]:
-        folder = savepoint_directory and absolute(savepoint_directory)
-        body = {"targetDirectory": folder, "drain": advance_to_end_of_event_time}
+        directory = savepoint_directory and absolute(savepoint_directory)
+        body = {"targetDirectory": directory, "drain": advance_to_end_of_event_time}
         return later(partial(self._take_savepoint, "stop", body))
 
     def trigger_savepoint(self, savepoint_directory: str | None = None) -> CompletableFuture[str]:
-        folder = savepoint_directory and absolute(savepoint_directory)
-        return later(partial(self._take_savepoint, "savepoints", {"target-directory": folder}))
+        directory = savepoint_directory and absolute(savepoint_directory)
+        return later(partial(self._take_savepoint, "savepoints", {"target-directory": directory}))
 
     def _take_savepoint(self, verb: str, body: dict[str, Any]) -> str:
         status = f"{self._path}/savepoints"
@@ -127,7 +127,7 @@ class RestJobClient(JobClient):
         position, path = 0, f"{self._path}/coordinators/{operator_id}"
         waits = _waits()
         while True:
-            answer = self._patiently(partial(self._fetch, path, position))
+            answer = self._with_retry(partial(self._fetch, path, position))
             headers = {name.lower(): value for name, value in answer.headers.items()}
             for chunk in _chunks(answer.body):
                 yield from loads(chunk)
@@ -166,7 +166,7 @@ class RestJobClient(JobClient):
 
     def _wait_for_result(self) -> JobExecutionResult:
         for wait in _waits():
-            answer = self._patiently(lambda: self._rest.get(f"{self._path}/execution-result"))
+            answer = self._with_retry(lambda: self._rest.get(f"{self._path}/execution-result"))
             if answer["status"]["id"] == "COMPLETED":
                 return self._result(answer["job-execution-result"])
             if answer.get("outlives-jobmanager"):
@@ -174,7 +174,7 @@ class RestJobClient(JobClient):
             self._sleep(wait)
         raise AssertionError("waits never end")
 
-    def _patiently(self, ask: Callable[[], T]) -> T:
+    def _with_retry(self, ask: Callable[[], T]) -> T:
         """Ask again while the JobManager cannot be reached, for as long as it may come back."""
         waited = 0.0
         for wait in _waits():

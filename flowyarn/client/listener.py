@@ -39,11 +39,11 @@ class JobListener(Protocol):
         """The client that the program gets in place of `client`."""
         ...
 
-    def suspended(self, job_id: str, folder: str) -> None:
+    def suspended(self, job_id: str, directory: str) -> None:
         """An embedded job has ended with its program, and nobody wanted that.
 
         Args:
-            folder: of its checkpoints.
+            directory: of its checkpoints.
         """
         ...
 
@@ -59,16 +59,18 @@ class _NoListener:
         """The client itself."""
         return client
 
-    def suspended(self, job_id: str, folder: str) -> None:
+    def suspended(self, job_id: str, directory: str) -> None:
         """Say how the job can go on: `python job.py` has the arguments of `flow run job.py`."""
         main_file = getattr(sys.modules["__main__"], "__file__", None)
         is_program = main_file is not None and os.path.abspath(sys.argv[0]) == main_file
-        say_how_it_goes_on(job_id, folder, ("-t", "local", *sys.argv) if is_program else ("...",))
+        say_how_it_goes_on(
+            job_id, directory, ("-t", "local", *sys.argv) if is_program else ("...",)
+        )
 
 
-def say_how_it_goes_on(job_id: str, folder: str, command: Sequence[str]) -> None:
+def say_how_it_goes_on(job_id: str, directory: str, command: Sequence[str]) -> None:
     """Tell who has run a job with `flow run` and `command`, or could have, what to run now."""
-    line = shlex.join(("flow", "run", "-s", folder, *command))
+    line = shlex.join(("flow", "run", "-s", directory, *command))
     say(f"job {job_id} is suspended, its last checkpoint stays; so it goes on:\n    {line}")
 
 

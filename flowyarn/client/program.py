@@ -42,12 +42,13 @@ class Program:
     """What to run, found and checked.
 
     Attributes:
-        kind: "file" (a script), "sql" (a file of statements), "folder" (a folder or archive with
-            `__main__.py`), "module" (as `python -m`) or "entry" (`module:function`, or a class with
-            a `main`).
+        kind: "file" (a script), "sql" (a file of statements), "directory" (a directory or archive
+            with `__main__.py`), "module" (as `python -m`) or "entry" (`module:function`, or a class
+            with a `main`).
         target: the path, or the module's or entry's name.
         search_paths: go to the front of `sys.path`.
-        ship: what the tasks must be able to import, by path: the program's own folder or archive.
+        ship: what the tasks must be able to import, by path: the program's own directory or
+            archive.
     """
 
     kind: str
@@ -83,7 +84,7 @@ def find_program(
     """The program that a command line names.
 
     Args:
-        path: a .py or .sql file, a folder or archive of a package, a wheel; "-" for the standard
+        path: a .py or .sql file, a directory or archive of a package, a wheel; "-" for the standard
             input; or None with `module`.
         entry: `-c`: a function, `module:function` or `module.Class` whose `main` is run.
         module: `-pym`: a module to run as `python -m` does; it comes from the Python files.
@@ -113,7 +114,7 @@ def find_program(
             f"{path} is a Java program", detail="flowyarn runs programs written in Python"
         )
     if file.is_dir():
-        return _in_folder(file.resolve(), entry)
+        return _in_directory(file.resolve(), entry)
     if file.suffix in _ARCHIVES:
         return _in_archive(file.resolve(), entry)
     if file.suffix == ".sql" and entry is None:
@@ -129,22 +130,22 @@ def find_program(
     return Program(kind="entry", target=name, search_paths=(str(file.parent),), ship=(str(file),))
 
 
-def _in_folder(folder: Path, entry: str | None) -> Program:
-    """A folder's program: the folder is a package itself, or holds modules and packages."""
-    is_package = (folder / "__init__.py").exists()
-    search = str(folder.parent if is_package else folder)
-    ship = (str(folder),)
+def _in_directory(directory: Path, entry: str | None) -> Program:
+    """A directory's program: the directory is a package itself, or holds modules and packages."""
+    is_package = (directory / "__init__.py").exists()
+    search = str(directory.parent if is_package else directory)
+    ship = (str(directory),)
     if entry is not None:
         return Program(kind="entry", target=entry, search_paths=(search,), ship=ship)
-    if not (folder / "__main__.py").exists():
-        raise _no_entry(folder, sorted(path.stem for path in folder.glob("*.py")))
+    if not (directory / "__main__.py").exists():
+        raise _no_entry(directory, sorted(path.stem for path in directory.glob("*.py")))
     if is_package:
-        return Program(kind="module", target=folder.name, search_paths=(search,), ship=ship)
-    return Program(kind="folder", target=str(folder), ship=ship)
+        return Program(kind="module", target=directory.name, search_paths=(search,), ship=ship)
+    return Program(kind="directory", target=str(directory), ship=ship)
 
 
 def _in_archive(file: Path, entry: str | None) -> Program:
-    """The program of a zip or a wheel: as a folder of the same contents."""
+    """The program of a zip or a wheel: as a directory of the same contents."""
     try:
         with zipfile.ZipFile(file) as archive:
             names = archive.namelist()
@@ -154,7 +155,7 @@ def _in_archive(file: Path, entry: str | None) -> Program:
     if entry is not None:
         return Program(kind="entry", target=entry, search_paths=search, ship=ship)
     if "__main__.py" in names:
-        return Program(kind="folder", target=str(file), ship=ship)
+        return Program(kind="directory", target=str(file), ship=ship)
     paths = [PurePosixPath(name) for name in names]
     mains = [path.parts[0] for path in paths if len(path.parts) == 2 and path.name == "__main__.py"]
     if len(mains) == 1:
@@ -164,7 +165,7 @@ def _in_archive(file: Path, entry: str | None) -> Program:
 
 
 def _no_entry(where: Path, modules: Sequence[str]) -> ProgramError:
-    kind = "folder" if where.is_dir() else "archive"
+    kind = "directory" if where.is_dir() else "archive"
     found = ", ".join(module for module in modules if module != "__init__") or "no Python files"
     return ProgramError(
         f"the {kind} {where} does not say where it begins",
@@ -215,7 +216,7 @@ def run_program(
             "FLOWYARN_CONTEXT": context_json,
             PARENT_VARIABLE: str(os.getpid()),
         }
-        # With -P the working folder is not on the program's path, as with `python FILE`. The
+        # With -P the working directory is not on the program's path, as with `python FILE`. The
         # arguments stand in the command, since a long list would not fit into one variable.
         command = [python, "-P", "-m", DRIVER_MODULE, *arguments]
         # The child starts with Ctrl-C blocked, and unblocks it when it can handle it.
@@ -239,7 +240,7 @@ def check_interpreter(python: str) -> None:
     Raises:
         ProgramError: it cannot be started, or has no flowyarn.
     """
-    # The working folder is removed from the path, since anybody may have put files there.
+    # The working directory is removed from the path, since anybody may have put files there.
     # (Interpreters before 3.11 have no -P.)
     test = "import sys; sys.path[:] = filter(None, sys.path); import flowyarn"
     try:
@@ -320,15 +321,17 @@ def _wait(child: subprocess.Popen[bytes]) -> int:
 def _importable(python_files: Sequence[str]) -> Iterator[tuple[str, ...]]:
     """Entries of `sys.path` by which exactly the named files can be imported.
 
-    A module or package gets a folder of its own, so that its neighbours, which do not travel to the
-    tasks, are not found here either.
+    A module or package gets a directory of its own, so that its neighbours, which do not travel to
+    the tasks, are not found here either.
     """
-    with contextlib.ExitStack() as folders:
+    with contextlib.ExitStack() as directories:
         paths = []
         for name in python_files:
             file = Path(name.removeprefix("file://")).expanduser().absolute()
             if file.suffix == ".py" or (file / "__init__.py").exists():
-                own = folders.enter_context(tempfile.TemporaryDirectory(prefix="flowyarn-pyfs-"))
+                own = directories.enter_context(
+                    tempfile.TemporaryDirectory(prefix="flowyarn-pyfs-")
+                )
                 Path(own, file.name).symlink_to(file)
                 paths.append(own)
             else:

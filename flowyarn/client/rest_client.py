@@ -73,7 +73,7 @@ def _no_job_manager(why: str) -> ClusterError:
 
 
 @dataclass(frozen=True)
-class Proof:
+class ServerVerification:
     """A way in which an HTTPS server can prove who it is.
 
     Attributes:
@@ -116,7 +116,7 @@ class RestClient:
         socket_path: Path | None = None,
         token: str | None = None,
         page: str | None = None,
-        proofs: Sequence[Proof] = (),
+        proofs: Sequence[ServerVerification] = (),
         trusted_token: str | None = None,
         find: Callable[[str], int | None] = lambda url: None,
         timeout_s: float = DEFAULT_TIMEOUT_S,
@@ -279,7 +279,7 @@ class RestClient:
             plain = http.client.HTTPConnection(parts.hostname, parts.port, timeout=self._timeout_s)
             return plain, self._trusted_token, self._trusted_token is not None
         wrong: ssl.SSLCertVerificationError | None = None
-        for proof in self._proofs or (Proof(ssl.create_default_context, None),):
+        for proof in self._proofs or (ServerVerification(ssl.create_default_context, None),):
             secure = http.client.HTTPSConnection(
                 parts.hostname, parts.port, timeout=self._timeout_s, context=proof.context()
             )

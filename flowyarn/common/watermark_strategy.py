@@ -98,7 +98,7 @@ class NoWatermarksGenerator(WatermarkGenerator):
         """Nothing."""
 
 
-class BatchTimes(ABC):
+class BatchTimestampExtractor(ABC):
     """Says which times watermarks follow, for a whole batch at once: what queries have.
 
     Attributes:
@@ -156,7 +156,7 @@ class WatermarkStrategy:
         self.taken_field: int | str | None = None
         self.idle_timeout_ms: int | None = None
         self.alignment: WatermarkAlignment | None = None
-        self.batch_times: BatchTimes | None = None
+        self.batch_times: BatchTimestampExtractor | None = None
         self.each_record = False
 
     @staticmethod
@@ -190,7 +190,7 @@ class WatermarkStrategy:
 
     @staticmethod
     def for_batch_times(
-        times: BatchTimes, delay_ms: int = 0, *, each_record: bool = False
+        times: BatchTimestampExtractor, delay_ms: int = 0, *, each_record: bool = False
     ) -> WatermarkStrategy:
         """Watermarks that are `delay_ms` behind the greatest time; timestamps stay as they are.
 

@@ -18,7 +18,7 @@ from flowyarn.config.check import check, is_secret
 from flowyarn.errors import ConfigurationError
 from flowyarn.system.standard_streams import say
 
-#: The name of the configuration file, in every folder that is searched.
+#: The name of the configuration file, in every directory that is searched.
 FILE_NAME = "flow-conf.yaml"
 #: The file beside it that configures the logging of a cluster's processes.
 LOGGING_FILE = "logging.yaml"
@@ -54,14 +54,14 @@ def load_configuration(
         ConfigurationError: the file cannot be read, or a value is wrong; names file and key.
     """
     configuration = Configuration()
-    folder = find_config_dir(config_dir, os.environ if environ is None else environ)
-    if folder is not None and (path := folder / FILE_NAME).is_file():
+    directory = find_config_dir(config_dir, os.environ if environ is None else environ)
+    if directory is not None and (path := directory / FILE_NAME).is_file():
         values, warnings = check(read_file(path), str(path))
         configuration.add_all(values)
         for text in warnings:
             warn(text)
-    elif folder is not None:  # the user has named the folder, so the missing file is reported
-        warn(f"there is no {FILE_NAME} in {folder}: options have their defaults")
+    elif directory is not None:  # the user has named the directory, so the missing file is reported
+        warn(f"there is no {FILE_NAME} in {directory}: options have their defaults")
     values, warnings = check(dynamic_properties or {}, "-D")
     for text in warnings:
         warn(text)
@@ -76,29 +76,29 @@ def load_configuration(
 def find_config_dir(
     config_dir: str | Path | None, environ: Mapping[str, str] = os.environ
 ) -> Path | None:
-    """The folder of the configuration: `--configDir`, $FLOW_CONF_DIR, $FLOW_HOME/conf, the
+    """The directory of the configuration: `--configDir`, $FLOW_CONF_DIR, $FLOW_HOME/conf, the
     installation's share/flowyarn/conf, the checkout's conf/; None where there is none.
 
     Raises:
-        ConfigurationError: a folder that was named does not exist.
+        ConfigurationError: a directory that was named does not exist.
     """
     named = ((config_dir, "--configDir"), (environ.get("FLOW_CONF_DIR"), "FLOW_CONF_DIR"))
     for text, origin in named:
         if text:
-            folder = Path(text).expanduser()
-            if not folder.is_dir():
+            directory = Path(text).expanduser()
+            if not directory.is_dir():
                 raise ConfigurationError(
-                    f"the configuration folder {folder} does not exist",
+                    f"the configuration directory {directory} does not exist",
                     detail=f"it was named by {origin}",
                 )
-            return folder
+            return directory
     home = environ.get("FLOW_HOME")
     candidates = [
         *([Path(home) / "conf"] if home else []),
         Path(sys.prefix) / "share" / "flowyarn" / "conf",
         Path(__file__).parents[2] / "conf",
     ]
-    return next((folder for folder in candidates if (folder / FILE_NAME).is_file()), None)
+    return next((directory for directory in candidates if (directory / FILE_NAME).is_file()), None)
 
 
 def read_file(path: Path) -> dict[str, Any]:

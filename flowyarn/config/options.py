@@ -122,8 +122,8 @@ BATCH_STATE_BACKEND: ConfigOption[bool] = _option(
     description="Whether in BATCH mode a key's timers fire and its state is forgotten when its "
     "records are through. Needs sorted inputs.",
 )
-IN_TIME_ORDER: ConfigOption[bool] = _option(
-    "execution.batch.in-time-order", _BOOLEAN, False,
+INTERLEAVE_TIMERS: ConfigOption[bool] = _option(
+    "execution.batch.interleave-timers", _BOOLEAN, False,
     description="Whether in BATCH mode the event-time timers of a key fire between its records, as "
     "in a stream that is never late; else they do when its records are through, as in Flink.",
 )
@@ -214,8 +214,9 @@ ROCKSDB_WRITE_BUFFER_RATIO: ConfigOption[float] = _option(
 )
 ROCKSDB_LOCAL_DIR: ConfigOption[str | None] = _option(
     "state.backend.rocksdb.localdir", _STRING, None,
-    description="Local folder in which RocksDB keeps its files, or several, separated by commas, "
-    "which databases get in turn; made where missing. The slot's work folder when not set. The "
+    description="Local directory in which RocksDB keeps its files, or several, separated by "
+    "commas, "
+    "which databases get in turn; made where missing. The slot's work directory when not set. The "
     "files are removed when the job ends.",
 )
 SINK_COMMIT_INTERVAL: ConfigOption[Duration] = _option(
@@ -258,9 +259,9 @@ CHECKPOINT_PERMISSIONS: ConfigOption[str] = _option(
 CHECKPOINT_DIR: ConfigOption[str | None] = _option(
     "execution.checkpointing.dir", _STRING, None,
     old=("state.checkpoints.dir", "state.backend.fs.checkpointdir"),
-    description="Folder of checkpoints: a path or URL (hdfs://, s3:// ...) that all machines "
-    "reach. Not set: on YARN `.flowyarn/checkpoints` in the user's home folder on HDFS, on one "
-    "machine a folder among the temporary files; on several without a shared folder, the "
+    description="Directory of checkpoints: a path or URL (hdfs://, s3:// ...) that all machines "
+    "reach. Not set: on YARN `.flowyarn/checkpoints` in the user's home directory on HDFS, on one "
+    "machine a directory among the temporary files; on several without a shared directory, the "
     "JobManager keeps up to 5 MiB of state a task.",
 )
 CHECKPOINT_STORAGE: ConfigOption[str | None] = _option(
@@ -283,7 +284,7 @@ CHECKPOINTS_INCREMENTAL: ConfigOption[bool] = _option(
     "execution.checkpointing.incremental", _BOOLEAN, False, old=("state.backend.incremental",),
     description="Whether a checkpoint stores only those of RocksDB's files that earlier ones have "
     "not. Savepoints hold all state, and so do checkpoints of the backend `hashmap`, and those "
-    "where no folder is set that all machines reach.",
+    "where no directory is set that all machines reach.",
 )
 CHECKPOINT_RETENTION: ConfigOption[str | None] = _option(
     "execution.checkpointing.externalized-checkpoint-retention", _ENUM, None,
@@ -292,15 +293,16 @@ CHECKPOINT_RETENTION: ConfigOption[str | None] = _option(
     "one that failed (both but NO_...; also when not set). Those of a job that was suspended stay.",
 )
 CHECKPOINTS_LEFT_MAX: ConfigOption[int] = _option(
-    "execution.checkpointing.left-behind.max-size", _MEMORY, 10 << 30, minimum=0,
+    "execution.checkpointing.default-dir.max-size", _MEMORY, 10 << 30, minimum=0,
     description="What jobs that have ended may leave of checkpoints, together, on a local disk, "
     "where `execution.checkpointing.dir` is not set. The oldest go first.",
 )
 SAVEPOINT_DIR: ConfigOption[str | None] = _option(
     "execution.checkpointing.savepoint-dir", _STRING, None,
     old=("state.savepoints.dir", "savepoints.state.backend.fs.dir"),
-    description="Folder of savepoints whose command names none: a path or URL that the JobManager "
-    "reaches. Not set: on YARN `.flowyarn/savepoints` in the user's home folder on HDFS.",
+    description="Directory of savepoints whose command names none: a path or URL that the "
+    "JobManager "
+    "reaches. Not set: on YARN `.flowyarn/savepoints` in the user's home directory on HDFS.",
 )
 CHECKPOINT_INLINE_BYTES: ConfigOption[int] = _option(
     "execution.checkpointing.data-inline-threshold", _MEMORY, 20 * 1024, minimum=0, maximum=_MB,
@@ -310,7 +312,8 @@ CHECKPOINT_INLINE_BYTES: ConfigOption[int] = _option(
 )
 RECOVERY_PATH: ConfigOption[str | None] = _option(
     "execution.state-recovery.path", _STRING, None, old=("execution.savepoint.path",),
-    description="Folder of the savepoint or checkpoint that a job starts from (`-s`), or that of a "
+    description="Directory of the savepoint or checkpoint that a job starts from (`-s`), or that "
+    "of a "
     "job's checkpoints, for its newest.",
 )
 LOST_JOB: ConfigOption[str] = _option(
@@ -318,10 +321,11 @@ LOST_JOB: ConfigOption[str] = _option(
     description="What a new job does if a job of the same name was lost with its YARN application: "
     "fail, resume from that job's last checkpoint, or start fresh.",
 )
-PUT_ASIDE_RECORDS: ConfigOption[str | None] = _option(
-    "execution.state-recovery.put-aside-records", _STRING, None,
-    description="Folder with the records that an earlier job has put aside, to be given to the "
-    "functions of the one that goes on from its savepoint. `flow run --replay JOB` sets it.",
+DEAD_LETTER_PATH: ConfigOption[str | None] = _option(
+    "execution.state-recovery.dead-letter-path", _STRING, None,
+    description="Directory with the records that an earlier job has put aside, to be given to the "
+    "functions of the one that goes on from its savepoint. `flow run --reprocess-dead-letters "
+    "JOB` sets it.",
 )
 IGNORE_UNCLAIMED_STATE: ConfigOption[bool] = _option(
     "execution.state-recovery.ignore-unclaimed-state", _BOOLEAN, False,
@@ -456,22 +460,23 @@ PYTHON_CLIENT_EXECUTABLE: ConfigOption[str | None] = _option(
 )
 PYTHON_FILES: ConfigOption[str | None] = _option(
     "python.files", _STRING, None,
-    description="Files and folders put on the tasks' path (`-pyfs`), separated by commas.",
+    description="Files and directories put on the tasks' path (`-pyfs`), separated by commas.",
 )
 PYTHON_ARCHIVES: ConfigOption[str | None] = _option(
     "python.archives", _STRING, None,
-    description="Archives unpacked for the tasks (`-pyarch`): `a.zip,b.tar.gz#folder`.",
+    description="Archives unpacked for the tasks (`-pyarch`): `a.zip,b.tar.gz#directory`.",
 )
 PYTHON_REQUIREMENTS: ConfigOption[str | None] = _option(
     "python.requirements", _STRING, None,
-    description="requirements.txt of the tasks (`-pyreq`), with `#folder` of downloaded packages.",
+    description="requirements.txt of the tasks (`-pyreq`), with `#directory` of downloaded "
+    "packages.",
 )
 PYTHON_PATH: ConfigOption[str | None] = _option(
     "python.pythonpath", _STRING, None,
     description="Further entries of the tasks' path (`-pypath`), separated by colons.",
 )
-COLUMN_FUNCTIONS: ConfigOption[bool] = _option(
-    "python.column-functions.enabled", _BOOLEAN, True,
+VECTORIZATION: ConfigOption[bool] = _option(
+    "python.vectorization.enabled", _BOOLEAN, True,
     description="Whether functions of `map`, `filter` and `reduce` that only compute (as "
     "`lambda r: (r[0], r[1] * 1.8 + 32)`) are carried out on whole columns, where records come so. "
     "Results are the same, to the bit.",
@@ -559,18 +564,18 @@ JOBSTORE_EXPIRATION_S: ConfigOption[int] = _option(
     description="How long a finished job is remembered, in seconds.",
 )
 
-ARCHIVE_FOLDER: ConfigOption[str | None] = _option(
+ARCHIVE_DIRECTORY: ConfigOption[str | None] = _option(
     "jobmanager.archive.fs.dir", _STRING, None,
-    description="Folder to which a cluster archives each job that has ended, for the history "
+    description="Directory to which a cluster archives each job that has ended, for the history "
     "server: `hdfs:///flowyarn/ended`.",
 )
 
 # --------------------------------------------------------------------------------- history server
 _section = "History server"
 
-HISTORY_FOLDERS: ConfigOption[str | None] = _option(
+HISTORY_DIRECTORIES: ConfigOption[str | None] = _option(
     "historyserver.archive.fs.dir", _STRING, None,
-    description="Folders of archived jobs that the history server shows, with commas between; "
+    description="Directories of archived jobs that the history server shows, with commas between; "
     "`jobmanager.archive.fs.dir` when not set. `flow list -a` looks there, too.",
 )
 HISTORY_REFRESH: ConfigOption[Duration] = _option(
@@ -632,14 +637,14 @@ HA_STORAGE_DIR: ConfigOption[str | None] = _option(
     "By default, a cluster that `flow cluster` starts uses `$FLOW_JOBS_DIR` (`~/.flowyarn/jobs`), "
     "and a YARN application uses its staging directory. Other clusters have no job store.",
 )
-HA_START_EMPTY: ConfigOption[bool] = _option(
-    "high-availability.start-empty", _BOOLEAN, False,
+HA_SKIP_JOB_RECOVERY: ConfigOption[bool] = _option(
+    "high-availability.skip-job-recovery", _BOOLEAN, False,
     description="A JobManager that starts does not go on with the jobs that earlier ones have "
     "left: they are suspended, and their last checkpoints stay.",
 )
 HA_CLUSTER_ID: ConfigOption[str] = _option(
     "high-availability.cluster-id", _STRING, "/default",
-    description="Tells clusters apart that have the same folder, or the same ZooKeeper.",
+    description="Tells clusters apart that have the same directory, or the same ZooKeeper.",
 )
 HA_PORT: ConfigOption[int] = _option(
     "high-availability.jobmanager.port", _INTEGER, 0, minimum=0, maximum=PORT_MAX,
@@ -712,7 +717,8 @@ TASKMANAGER_MEMORY: ConfigOption[int | None] = _option(
 )
 TMP_DIRS: ConfigOption[str | None] = _option(
     "io.tmp.dirs", _STRING, None, old=("taskmanager.tmp.dirs",),
-    description="Folders for temporary files, separated by commas or colons; the system's when not"
+    description="Directories for temporary files, separated by commas or colons; the system's "
+    "when not"
     " set.",
 )
 TIME_SLICE: ConfigOption[Duration] = _option(
@@ -720,8 +726,8 @@ TIME_SLICE: ConfigOption[Duration] = _option(
     description="How long a task works before it looks at timers, barriers and other tasks of its "
     "slot; batches are cut so that it holds.",
 )
-SUB_BATCH_ROWS: ConfigOption[int] = _option(
-    "task.sub-batch.rows", _INTEGER, 1024, minimum=1,
+BATCH_MAX_ROWS: ConfigOption[int] = _option(
+    "task.batch.max-rows", _INTEGER, 1024, minimum=1,
     description="The most records that are given to an operator at once.",
 )
 CANCELLATION_GRACE: ConfigOption[Duration] = _option(
@@ -729,12 +735,12 @@ CANCELLATION_GRACE: ConfigOption[Duration] = _option(
     description="How long a cancelled task may take to close before its process is killed.",
 )
 KEEP_FAILED_CALLS: ConfigOption[bool] = _option(
-    "task.keep-failed-calls", _BOOLEAN, True,
+    "task.failed-calls.capture.enabled", _BOOLEAN, True,
     description="Whether the record on which a user's function fails is kept, with the state and "
     "timers of its key and the program, for `flow debug`. Only the cluster's owner can read it.",
 )
 FAILED_RECORDS: ConfigOption[int] = _option(
-    "task.failed-records.put-aside", _INTEGER, 0, minimum=0,
+    "task.dead-letter.max-records", _INTEGER, 0, minimum=0,
     description="How many records each subtask may put aside because a user's function fails on "
     "them, while the job goes on; with one more it fails. For functions that get one record at a "
     "time: map, filter, flat_map and process functions, timers included. `flow debug` shows them.",
@@ -830,7 +836,7 @@ REST_TOKEN: ConfigOption[str | None] = _option(
 )
 REST_VIEW_LOGS: ConfigOption[bool] = _option(
     "security.rest.view-logs", _BOOLEAN, False,
-    description="Whether who has the token for looking only (`flow web --view`) sees logs, "
+    description="Whether who has the token for looking only (`flow web --read-only`) sees logs, "
     "exceptions and checkpoints, too: these quote records.",
 )
 
@@ -1009,20 +1015,21 @@ YARN_TAGS: ConfigOption[str | None] = _option(
 )
 YARN_PROPERTIES_LOCATION: ConfigOption[str | None] = _option(
     "yarn.properties-file.location", _STRING, None,
-    description="Folder of the file that names this user's running session; one below "
+    description="Directory of the file that names this user's running session; one below "
     "`~/.flowyarn` when not set.",
 )
 YARN_SHIP_FILES: ConfigOption[list[str] | None] = _option(
     "yarn.ship-files", _LIST, None, old=("yarn.ship-directories",),
-    description="Files and folders put into every container (`-t`).",
+    description="Files and directories put into every container (`-t`).",
 )
 YARN_SHIP_ARCHIVES: ConfigOption[list[str] | None] = _option(
     "yarn.ship-archives", _LIST, None,
-    description="Archives unpacked in every container, into a folder of the archive's name.",
+    description="Archives unpacked in every container, into a directory of the archive's name.",
 )
 YARN_STAGING: ConfigOption[str | None] = _option(
     "yarn.staging-directory", _STRING, None,
-    description="Folder on the cluster in which flowyarn keeps `.flowyarn`; the user's home folder "
+    description="Directory on the cluster in which flowyarn keeps `.flowyarn`; the user's home "
+    "directory "
     "when not set.",
 )
 YARN_APPMASTER_VCORES: ConfigOption[int] = _option(
@@ -1038,7 +1045,7 @@ YARN_DEPLOYMENT_TIMEOUT: ConfigOption[Duration] = _option(
     description="How long a client waits for the JobManager of a new application before it gives "
     "up and kills the application.",
 )
-YARN_HDFS_PATIENCE: ConfigOption[Duration] = _option(
+YARN_HDFS_RETRY_TIMEOUT: ConfigOption[Duration] = _option(
     "yarn.hdfs.failover-timeout", _DURATION, _min(3),
     description="How long what runs in containers waits for HDFS while no NameNode is active; "
     "clients wait for seconds.",
@@ -1163,7 +1170,7 @@ KUBERNETES_TASKMANAGER_TOLERATIONS: ConfigOption[list[str] | None] = _option(
 )
 KUBERNETES_SECRETS: ConfigOption[dict[str, str] | None] = _option(
     "kubernetes.secrets", _MAP, None,
-    description="Secrets that all pods have as files: `name:/folder,other:/folder2`.",
+    description="Secrets that all pods have as files: `name:/directory,other:/directory2`.",
 )
 KUBERNETES_ENV_SECRETS: ConfigOption[list[str] | None] = _option(
     "kubernetes.env.secretKeyRef", _LIST, None,
@@ -1194,16 +1201,17 @@ KUBERNETES_SERVICE_ANNOTATIONS: ConfigOption[dict[str, str] | None] = _option(
 )
 KUBERNETES_UPLOAD_TARGET: ConfigOption[str | None] = _option(
     "kubernetes.artifacts.local-upload-target", _STRING, None,
-    description="Folder that the client and the pods reach (hdfs://, s3://, file://): for programs "
+    description="Directory that the client and the pods reach (hdfs://, s3://, file://): for "
+    "programs "
     "too large for a Secret (1 MB), and for packages that jobs bring.",
 )
 
 # ----------------------------------------------------------------------------------- environment
-_section = "Logs and folders"
+_section = "Logs and directories"
 
 LOG_DIR: ConfigOption[str | None] = _option(
     "env.log.dir", _STRING, None,
-    description="Folder of the processes' logs; `log` beside the installation when not set.",
+    description="Directory of the processes' logs; `log` beside the installation when not set.",
 )
 LOG_LEVEL: ConfigOption[str] = _option(
     "env.log.level", _ENUM, "INFO", choices=("DEBUG", "INFO", "WARN", "WARNING", "ERROR", "OFF"),
@@ -1318,7 +1326,7 @@ TABLE_CATALOG_STORE: ConfigOption[str] = _option(
 )
 TABLE_CATALOG_PATH: ConfigOption[str | None] = _option(
     "table.catalog-store.file.path", _STRING, None,
-    description="The folder of these files, which there has to be. They have the catalogs' "
+    description="The directory of these files, which there has to be. They have the catalogs' "
     "passwords, too.",
 )
 TABLE_CATALOG_PERMISSIONS: ConfigOption[str] = _option(

@@ -18,7 +18,7 @@ Generated from `flowyarn/config/options.py` by `python -m flowyarn.config.option
 
 Options are set in `flow-conf.yaml`, flat (`parallelism.default: 2`) or nested, on the command line
 by `-D key=value`, and in the program through a `Configuration`. The program wins over `-D`, `-D`
-over the file, the file over the defaults. The file is looked for in the folder of `--configDir`,
+over the file, the file over the defaults. The file is looked for in the directory of `--configDir`,
 in `$FLOW_CONF_DIR`, in `$FLOW_HOME/conf`, in the installation's `share/flowyarn/conf` and in the
 checkout's `conf/`; the first that has one is it.
 
@@ -27,7 +27,7 @@ Durations are written `10 s`, `1 min`, `500 ms` (a number alone is milliseconds)
 as `key:value,key:value`.
 
 Passwords, tokens and keys belong into the file (`chmod 600`; `--configDir` or `$FLOW_CONF_DIR`
-names a folder of your own): what stands on a command line, other users see in `ps`. They are hidden
+names your directory), because other users can see a command line in `ps`. They are hidden
 where the configuration is shown.
 
 An unknown key is warned of, with the nearest known one. A key that Flink knows and that is not on

@@ -60,16 +60,16 @@ class HybridSource(Source):
         """Runs the readers one after the other."""
         return _Reader(context, self.sources)
 
-    def read_again(self, ends: dict[str, Any]) -> HybridSource:
-        return HybridSource([source.read_again(ends) for source in self.sources])
+    def bounded_replay(self, ends: dict[str, Any]) -> HybridSource:
+        return HybridSource([source.bounded_replay(ends) for source in self.sources])
 
     def get_produced_type(self) -> TypeInformation | None:
         """What all sources say, if they agree."""
         first, *others = [source.get_produced_type() for source in self.sources]
         return first if all(other == first for other in others) else None
 
-    def leads_event_time(self, split: HybridSplit) -> bool:
-        return self.sources[split.index].leads_event_time(split.split)
+    def uses_enumerator_watermarks(self, split: HybridSplit) -> bool:
+        return self.sources[split.index].uses_enumerator_watermarks(split.split)
 
     def serialize_splits(self, splits: Sequence[HybridSplit]) -> bytes:
         """Each as its own source has it."""

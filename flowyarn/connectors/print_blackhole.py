@@ -5,7 +5,7 @@ from __future__ import annotations
 from flowyarn.datastream import DataStream, DataStreamSink
 from flowyarn.errors import SqlError
 from flowyarn.io.discard import DiscardingSink
-from flowyarn.table.connectors.base import Accepts, Connector
+from flowyarn.table.connectors.base import Connector, SinkChangelogMode
 from flowyarn.table.table_descriptor import TableDescriptor
 
 
@@ -16,9 +16,9 @@ class Print(Connector):
     side_effect_free = True
     options = ("print-identifier", "standard-error")
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         """All changes: each is a line."""
-        return Accepts.CHANGES
+        return SinkChangelogMode.CHANGES
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         to_error = table.options.get("standard-error", "false").lower()
@@ -36,8 +36,8 @@ class Blackhole(Connector):
     name = "blackhole"
     side_effect_free = True
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
-        return Accepts.CHANGES
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
+        return SinkChangelogMode.CHANGES
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         return rows.sink_to(DiscardingSink())

@@ -86,7 +86,7 @@ class ExecutionEnvironment:
         return self._data_set(self.stream_environment.generate_sequence(start, end))
 
     def read_text_file(self, file_path: str, charset_name: str = "UTF-8") -> DataSet:
-        """The lines of a text file, or of all files of a folder."""
+        """The lines of a text file, or of all files of a directory."""
         return self._data_set(self.stream_environment.read_text_file(file_path, charset_name))
 
     def read_csv_file(
@@ -99,7 +99,7 @@ class ExecutionEnvironment:
         """The lines of a CSV file as tuples.
 
         Args:
-            file_path: a file, or a folder of files.
+            file_path: a file, or a directory of files.
             types: the types of the columns, in order.
             field_delimiter: what stands between two fields.
             ignore_first_line: the first line of each file is a header.

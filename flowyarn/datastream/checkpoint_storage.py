@@ -54,7 +54,7 @@ class JobManagerCheckpointStorage(CheckpointStorage):
         return self._max_state_size
 
     def get_savepoint_path(self) -> str | None:
-        """The default folder of savepoints: none of its own."""
+        """The default directory of savepoints: none of its own."""
         return None
 
     def _configure(self, configuration: Configuration) -> None:
@@ -75,7 +75,7 @@ class FileSystemCheckpointStorage(CheckpointStorage):
     """Writes checkpoints to a file system.
 
     Args:
-        checkpoint_path: the folder: a path or URL (`file://`, `hdfs://` ...).
+        checkpoint_path: the directory: a path or URL (`file://`, `hdfs://` ...).
         file_state_size_threshold: states below so many bytes go into the metadata file.
         write_buffer_size: in bytes; -1 for the default.
     """
@@ -97,7 +97,7 @@ class FileSystemCheckpointStorage(CheckpointStorage):
         if not checkpoint_path.strip():
             raise ArgumentValueError(
                 "the path of checkpoints is empty",
-                hint="name a folder that all machines reach, or leave it out for the default",
+                hint="name a directory that all machines reach, or leave it out for the default",
             )
         threshold = (
             self._DEFAULT_THRESHOLD
@@ -116,11 +116,11 @@ class FileSystemCheckpointStorage(CheckpointStorage):
         )
 
     def get_checkpoint_path(self) -> str:
-        """The folder of checkpoints."""
+        """The directory of checkpoints."""
         return self._checkpoint_path
 
     def get_savepoint_path(self) -> str | None:
-        """The default folder of savepoints: none of its own."""
+        """The default directory of savepoints: none of its own."""
         return None
 
     def get_min_file_size_threshold(self) -> int:

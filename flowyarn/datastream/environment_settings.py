@@ -229,12 +229,12 @@ class EnvironmentSettings:
         return self._configuration.get_boolean("state.changelog.enabled", False)
 
     def set_default_savepoint_directory(self, directory: str) -> Self:
-        """Set where savepoints go whose command names no folder."""
+        """Set where savepoints go whose command names no directory."""
         self._configuration.set_string("execution.checkpointing.savepoint-dir", directory)
         return self
 
     def get_default_savepoint_directory(self) -> str | None:
-        """Where savepoints go whose command names no folder."""
+        """Where savepoints go whose command names no directory."""
         return self._configuration.get_string("execution.checkpointing.savepoint-dir", None)
 
     def set_restart_strategy(
@@ -250,16 +250,17 @@ class EnvironmentSettings:
     # ------------------------------------------------------------------- what tasks need
 
     def add_python_file(self, file_path: str) -> None:
-        """Ship a module, a folder, a zip or a wheel to the tasks; it is on their path."""
+        """Ship a module, a directory, a zip or a wheel to the tasks; it is on their path."""
         # The file added last comes first on the path, as in PyFlink.
         self._python_files.insert(0, str(file_path))
 
     def add_python_archive(self, archive_path: str, target_dir: str | None = None) -> None:
-        """Ship an archive; it is unpacked beside the tasks, in a folder of that name.
+        """Ship an archive; it is unpacked beside the tasks, in a directory of that name.
 
         Args:
-            archive_path: the archive; as with `-pyarch` it may name the folder: "a.zip#folder".
-            target_dir: the folder.
+            archive_path: the archive; as with `-pyarch` it may name the directory:
+                "a.zip#directory".
+            target_dir: the directory.
         """
         if target_dir is None:
             archive_path, _, target_dir = str(archive_path).partition("#")
@@ -272,7 +273,7 @@ class EnvironmentSettings:
 
         Args:
             requirements_file_path: a requirements.txt.
-            requirements_cache_dir: a folder of packages to install from, without network.
+            requirements_cache_dir: a directory of packages to install from, without network.
         """
         self._python_requirements = (str(requirements_file_path), requirements_cache_dir)
 

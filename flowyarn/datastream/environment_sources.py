@@ -130,7 +130,7 @@ class EnvironmentSources:
         return self._source(source_name, spec, output, alone)
 
     def read_text_file(self, file_path: str, charset_name: str = "UTF-8") -> DataStreamSource:
-        """The lines of a text file, in order, or of all files of a folder.
+        """The lines of a text file, in order, or of all files of a directory.
 
         An instance reads one file at a time; only in BATCH mode several share a large one.
 

@@ -107,7 +107,7 @@ class WindowTablesSpec(OperatorSpec, frozen=True, kw_only=True):
     """Keeps what a query has of each window by key, and gives the results of all keys together.
 
     Attributes:
-        function: `flowyarn.table.runtime.operators.windows.OfWindows`.
+        function: `flowyarn.table.runtime.operators.windows.WindowQueryFunction`.
     """
 
     function: Any

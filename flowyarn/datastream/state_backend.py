@@ -71,7 +71,7 @@ class EmbeddedRocksDBStateBackend(StateBackend):
         self._transfer_threads = 4
 
     def set_db_storage_paths(self, *paths: str) -> None:
-        """Set in which local folders the databases are."""
+        """Set in which local directories the databases are."""
         if not paths:
             self._paths = None
             return
@@ -82,7 +82,7 @@ class EmbeddedRocksDBStateBackend(StateBackend):
         self._paths = [url.path.rstrip("/") or "/" for url in urls]
 
     def get_db_storage_paths(self) -> list[str] | None:
-        """In which local folders the databases are; None: in the TaskManager's own."""
+        """In which local directories the databases are; None: in the TaskManager's own."""
         return self._paths
 
     def is_incremental_checkpoints_enabled(self) -> bool:
@@ -190,7 +190,7 @@ class FsStateBackend(StateBackend):
         self._asynchronous = using_asynchronous_snapshots is not False
 
     def get_checkpoint_path(self) -> str:
-        """The folder of checkpoints."""
+        """The directory of checkpoints."""
         return self._storage.get_checkpoint_path()
 
     def get_min_file_size_threshold(self) -> int:

@@ -477,7 +477,8 @@ class DataStream(StreamSettings, Generic[T]):
     def write_as_text(self, path: str, overwrite: bool = False) -> DataStreamSink:
         """Write each record's text as a line.
 
-        One instance writes the file `path`, several write files 1, 2 ... in a folder of that name.
+        One instance writes the file `path`, several write files 1, 2 ... in a directory of that
+        name.
         """
         from flowyarn.io.text_sinks import TextFileSink
 

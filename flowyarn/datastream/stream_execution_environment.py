@@ -114,7 +114,8 @@ class StreamExecutionEnvironment(EnvironmentSettings, EnvironmentSources):
         Args:
             host: where its JobManager is.
             port: of REST (8081) or of rpc (6123).
-            bundles: Python files, folders, zips or wheels that the tasks need; jars are warned of.
+            bundles: Python files, directories, zips or wheels that the tasks need; jars are warned
+                of.
             parallelism: of steps that say nothing.
             configuration: options of the program's own.
         """

@@ -41,25 +41,25 @@ def now_and_then(report: Report) -> Report:
 
 
 class ArchiveStore:
-    """The folder `envs/` of a user on the cluster; a FileStore.
+    """The directory `envs/` of a user on the cluster; a FileStore.
 
     Unused archives expire (`flowyarn.hadoop.archive_leases`), and are uploaded again on demand.
 
     Args:
         filesystem: of the cluster.
-        base_url: the user's folder of flowyarn's there.
+        base_url: the user's directory of flowyarn's there.
         report: told how an upload goes.
     """
 
     def __init__(self, filesystem: AbstractFileSystem, base_url: str, report: Report) -> None:
         self._filesystem = filesystem
         self._base = base_url.rstrip("/")
-        self._folder = f"{self._base}/envs"
+        self._directory = f"{self._base}/envs"
         self._report = report
 
     def url(self, sha256: str, suffix: str = SUFFIX) -> str:
         """See FileStore."""
-        return f"{self._folder}/{sha256}{suffix}"
+        return f"{self._directory}/{sha256}{suffix}"
 
     def has(self, sha256: str, suffix: str = SUFFIX) -> bool:
         """See FileStore.
@@ -78,7 +78,7 @@ class ArchiveStore:
 
     def remove_unused(self, before_ms: int) -> None:
         """Delete the archives that were last used before this time."""
-        remove_unused(self._filesystem, self._folder, before_ms)
+        remove_unused(self._filesystem, self._directory, before_ms)
 
     def keep(self, sha256: str, suffix: str, path: Path, what: str) -> str:
         """See FileStore. Others see the file when it is complete."""
@@ -87,23 +87,23 @@ class ArchiveStore:
             self._upload(path, url, what)
         return url
 
-    def make_folder(self) -> None:
-        """Make the folder, for its owner only, as all that stands beside it: checkpoints, say.
+    def make_directory(self) -> None:
+        """Make the directory, for its owner only, as all that stands beside it: checkpoints, say.
 
         One that exists stays.
 
         Raises:
             ClusterError: the file system cannot be reached, or takes no changes now.
         """
-        self._filesystem.makedirs(self._folder, exist_ok=True)
-        for folder in (self._base, self._folder):
-            set_permission(self._filesystem, folder, 0o700)
+        self._filesystem.makedirs(self._directory, exist_ok=True)
+        for directory in (self._base, self._directory):
+            set_permission(self._filesystem, directory, 0o700)
 
     def _upload(self, path: Path, url: str, what: str) -> None:
         fs = self._filesystem
-        self.make_folder()
+        self.make_directory()
         name = url.rpartition("/")[2]
-        partial = f"{self._folder}/.{name}.{random_id()[:8]}.partial"
+        partial = f"{self._directory}/.{name}.{random_id()[:8]}.partial"
         try:
             self._copy(path, partial, what)
             set_permission(fs, partial, 0o600)

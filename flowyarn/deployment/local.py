@@ -53,4 +53,4 @@ def _tell_if_suspended(cluster: MiniCluster, listener: JobListener) -> None:
     if job is None or job.status is not JobStatus.SUSPENDED:
         return
     if job.checkpoints and job.checkpoints.resumable:
-        listener.suspended(job.id, job.checkpoints.folder)
+        listener.suspended(job.id, job.checkpoints.directory)

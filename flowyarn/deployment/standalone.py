@@ -30,7 +30,7 @@ from typing import Final
 
 from flowyarn.config.file import find_config_dir
 from flowyarn.errors import ClusterError
-from flowyarn.system.run_directory import installation_folder
+from flowyarn.system.run_directory import installation_directory
 from flowyarn.system.user import user_name
 
 #: How long a process may take to start, and to stop before it is killed (s).
@@ -67,7 +67,7 @@ class Daemons:
 
     @cached_property
     def _pids_file(self) -> Path:
-        return installation_folder(make=False) / f"flowyarn-{_ident()}-{self.kind}.pid"
+        return installation_directory(make=False) / f"flowyarn-{_ident()}-{self.kind}.pid"
 
     def pids(self) -> list[int]:
         """Those that run, the one started first in front.
@@ -103,10 +103,10 @@ class Daemons:
         os.replace(partial, self._pids_file)
 
     def _command(self, properties: Mapping[str, str]) -> list[str]:
-        """(-P: Python would import what lies in the working folder, which may be /tmp.)"""
+        """(-P: Python would import what lies in the working directory, which may be /tmp.)"""
         command = [sys.executable, "-P", "-m", self._module]
-        if (folder := find_config_dir(None)) is not None:
-            command += ["--configDir", str(folder)]
+        if (directory := find_config_dir(None)) is not None:
+            command += ["--configDir", str(directory)]
         return [*command, *_as_options(properties)]
 
     def start(self, properties: Mapping[str, str]) -> None:
@@ -115,9 +115,11 @@ class Daemons:
         Raises:
             ClusterError: it does not start; what it said goes to standard error.
         """
-        folder = installation_folder()
-        folder.mkdir(parents=True, exist_ok=True)  # creates the folder that $FLOW_PID_DIR may name
-        logs = _log_folder()
+        directory = installation_directory()
+        directory.mkdir(
+            parents=True, exist_ok=True
+        )  # creates the directory that $FLOW_PID_DIR may name
+        logs = _log_directory()
         logs.mkdir(mode=0o700, parents=True, exist_ok=True)
         pids, host = self.pids(), socket.gethostname()
         if pids:
@@ -126,10 +128,10 @@ class Daemons:
             )
         base = f"{logs}/flowyarn-{_ident()}-{self.kind}-{len(pids)}-{host}"
         out = Path(f"{base}.out")
-        ready = folder / f".flowyarn-ready-{secrets.token_hex(4)}"
+        ready = directory / f".flowyarn-ready-{secrets.token_hex(4)}"
         environ = {
             **_environ(),
-            "FLOW_PID_DIR": str(folder),
+            "FLOW_PID_DIR": str(directory),
             "FLOW_READY_FILE": str(ready),
             "FLOW_LOG_FILE": f"{base}.log",
         }
@@ -228,11 +230,11 @@ def stop_cluster(tell: Tell = print) -> None:
 
 def _hosts(name: str) -> Iterator[str]:
     """The lines of a file beside the configuration; without it the cluster is on this machine."""
-    folder = find_config_dir(None)
-    if folder is None or not (folder / name).is_file():
+    directory = find_config_dir(None)
+    if directory is None or not (directory / name).is_file():
         yield "localhost"
         return
-    for line in (folder / name).read_text().splitlines():
+    for line in (directory / name).read_text().splitlines():
         host = "".join(line.partition("#")[0].split())
         if host:
             yield host
@@ -253,8 +255,8 @@ def _on_host(host: str, name: str, action: str, properties: Mapping[str, str], t
     if home:  # in a checkout, the script creates the Python environment when it is first used
         flow = [f"{home}/scripts/flow"]
         variables.append(f"FLOW_HOME={home}")
-    if (folder := find_config_dir(None)) is not None:
-        variables.append(f"FLOW_CONF_DIR={folder}")
+    if (directory := find_config_dir(None)) is not None:
+        variables.append(f"FLOW_CONF_DIR={directory}")
     command = ["env", *variables, *flow, "cluster", name, action, *_as_options(properties)]
     options = shlex.split(os.environ.get("FLOW_SSH_OPTS", ""))
     done = subprocess.run(["ssh", "-n", *options, host, "--", shlex.join(command)], check=False)
@@ -270,7 +272,7 @@ def _ident() -> str:
     return os.environ.get("FLOW_IDENT_STRING") or user_name()
 
 
-def _log_folder() -> Path:
+def _log_directory() -> Path:
     if named := os.environ.get("FLOW_LOG_DIR"):
         return Path(named)
     home = os.environ.get("FLOW_HOME")
@@ -280,8 +282,8 @@ def _log_folder() -> Path:
 def _environ() -> dict[str, str]:
     """The variables of all processes: where configuration and jobs are."""
     found = dict(os.environ)
-    if (folder := find_config_dir(None)) is not None:
-        found["FLOW_CONF_DIR"] = str(folder)
+    if (directory := find_config_dir(None)) is not None:
+        found["FLOW_CONF_DIR"] = str(directory)
     with suppress(RuntimeError):  # this user has no home, so nothing is stored
         found.setdefault("FLOW_JOBS_DIR", str(Path.home() / ".flowyarn" / "jobs"))
     return found

@@ -12,7 +12,7 @@ from flowyarn.system.text import printable
 _NUMBER = re.compile(r"\d+")
 
 
-class WaitLine:
+class StatusLine:
     """One line that says what is waited for: redrawn on a terminal, else printed when it changes
     in more than its numbers.
 

@@ -1,10 +1,10 @@
 """Expressions carried out on columns: for every record the very value that Python would give.
 
-Wherever that is not sure, nothing is given. `Unfit`: the columns are of types for which the
-expression has no such form. `Inexact`: the types fit, but for some record of this batch Python
-would raise an error, or give a number of more than 64 bits, or round otherwise. Then the function
-itself has to be called, record by record; since an expression has no effects, nobody can tell that
-something was tried before.
+Wherever that is not sure, nothing is given. `NotVectorizable`: the columns are of types for which
+the expression has no such form. `RowFallbackRequired`: the types fit, but for some record of this
+batch Python would raise an error, or give a number of more than 64 bits, or round otherwise. Then
+the function itself has to be called, record by record; since an expression has no effects, nobody
+can tell that something was tried before.
 """
 
 from __future__ import annotations
@@ -24,12 +24,13 @@ from flowyarn.expressions.tree import (
     Argument,
     Binary,
     Call,
-    Choice,
     Comparison,
     Constant,
     Each,
     Expression,
     Field,
+    FreeVariable,
+    IfElse,
     Items,
     Logical,
     Method,
@@ -37,7 +38,6 @@ from flowyarn.expressions.tree import (
     NewRow,
     Node,
     One,
-    Outer,
     Steps,
     Unary,
     Unpacked,
@@ -53,11 +53,11 @@ from flowyarn.expressions.strings import METHODS, parsed, text_of
 from flowyarn.expressions.values import (
     EXACT,
     LONG,
-    Inexact,
     Integers,
     Lists,
+    NotVectorizable,
     Record,
-    Unfit,
+    RowFallbackRequired,
     Value,
     chosen,
     column_of,
@@ -145,10 +145,10 @@ class Evaluation:
         return self._named(node.index)
 
     @value.register
-    def _(self, node: Outer) -> Value:
+    def _(self, node: FreeVariable) -> Value:
         found = self._outer(node.name)
         if not is_constant(found):
-            raise Unfit(f"{node.name} is a {type(found).__name__}")
+            raise NotVectorizable(f"{node.name} is a {type(found).__name__}")
         return found
 
     @value.register
@@ -164,7 +164,7 @@ class Evaluation:
             return record[node.field]
         if isinstance(record, Lists) and isinstance(node.field, int):
             return record.item(node.field)
-        raise Unfit(f"{node.field!r} is taken from a {kind_of(record)}")
+        raise NotVectorizable(f"{node.field!r} is taken from a {kind_of(record)}")
 
     @value.register
     def _(self, node: Named) -> Value:
@@ -190,17 +190,17 @@ class Evaluation:
         items = self.value(node.items)
         if isinstance(items, Lists):
             if np.any(items.lengths != node.count):
-                raise Inexact("a list that cannot be unpacked")
+                raise RowFallbackRequired("a list that cannot be unpacked")
             return items
         if not isinstance(items, Record | tuple):
-            raise Unfit(f"a {kind_of(items)} is unpacked")
+            raise NotVectorizable(f"a {kind_of(items)} is unpacked")
         if len(items.fields if isinstance(items, Record) else items) != node.count:
-            raise Unfit("a record of another length is unpacked")
+            raise NotVectorizable("a record of another length is unpacked")
         return items
 
     @value.register
     def _(self, node: NewRow) -> Value:
-        raise Unfit("a Row that is not the result")
+        raise NotVectorizable("a Row that is not the result")
 
     def makes_rows(self, node: NewRow) -> bool:
         """Whether the name by which a Row is made stands for it."""
@@ -221,14 +221,14 @@ class Evaluation:
             return Integers(-value.values, -value.high, -value.low)
         if kind_of(value) == "float":
             return -value
-        raise Unfit(f"-{kind_of(value)}")
+        raise NotVectorizable(f"-{kind_of(value)}")
 
     @value.register
     def _(self, node: Comparison) -> Value:
         return self.truth(node)
 
     @value.register
-    def _(self, node: Choice) -> Value:
+    def _(self, node: IfElse) -> Value:
         return self._choice(
             self.truth(node.test), lambda e: e.value(node.yes), lambda e: e.value(node.no)
         )
@@ -271,19 +271,19 @@ class Evaluation:
         if kinds == ("str", "str") and operator == "+":
             return pc.binary_join_element_wise(left, right, "")
         if not {"int", "float"}.issuperset(kinds):
-            raise Unfit(f"{kinds[0]} {operator} {kinds[1]}")
+            raise NotVectorizable(f"{kinds[0]} {operator} {kinds[1]}")
         if operator in ("/", "//", "%") and np.any(_numbers(right) == 0):
-            raise Inexact("a division by zero")
+            raise RowFallbackRequired("a division by zero")
         if kinds == ("int", "int"):
             return _of_integers(operator, left, right)
         if operator == "//":
-            raise Unfit("// of floats")  # numpy gives another result for infinite numbers
+            raise NotVectorizable("// of floats")  # numpy gives another result for infinite numbers
         return _CALCULATE[operator](_floats(left), _floats(right))
 
     @value.register
     def _(self, node: Call) -> Value:
         if self._outer(node.name) is not getattr(builtins, node.name):
-            raise Unfit(f"{node.name} is not Python's own")
+            raise NotVectorizable(f"{node.name} is not Python's own")
         arguments = [full(self.value(argument), self._length) for argument in node.arguments]
         value, kind = arguments[0], kind_of(arguments[0])
         if node.name == "str":
@@ -295,7 +295,7 @@ class Evaluation:
         if node.name in ("min", "max"):
             other = arguments[1]
             if kind != kind_of(other) or kind not in ("int", "float"):
-                raise Unfit(f"{node.name} of {kind} and {kind_of(other)}")
+                raise NotVectorizable(f"{node.name} of {kind} and {kind_of(other)}")
             second = self._compare("<" if node.name == "min" else ">", other, value)
             return merged(second, chosen(other, second), chosen(value, ~second))
         if node.name == "len" and kind == "str":
@@ -312,9 +312,9 @@ class Evaluation:
             return value
         if node.name == "int" and kind == "float":
             if not np.all(np.abs(value) < EXACT):
-                raise Inexact("int() of a number that is too large, or none")
+                raise RowFallbackRequired("int() of a number that is too large, or none")
             return Integers(value.astype(np.int64), -EXACT, EXACT)
-        raise Unfit(f"{node.name}() of {kind}")
+        raise NotVectorizable(f"{node.name}() of {kind}")
 
     @value.register
     def _(self, node: Method) -> Value:
@@ -322,7 +322,7 @@ class Evaluation:
         if node.name == "__format__":
             return text_of(text)
         if kind_of(text) != "str":
-            raise Unfit(f"{node.name}() of a {kind_of(text)}")
+            raise NotVectorizable(f"{node.name}() of a {kind_of(text)}")
         return METHODS[node.name](text, *node.arguments)
 
     # -------------------------------------------------------------------- any number of records
@@ -345,7 +345,7 @@ class Evaluation:
             return Lists(some.items, offsets_of(lengths))
         items = self.value(node.items if isinstance(node, Each | All) else node)
         if not isinstance(items, Lists):
-            raise Unfit(f"the items of a {kind_of(items)}")
+            raise NotVectorizable(f"the items of a {kind_of(items)}")
         if isinstance(node, Each) and items.offsets[-1]:
             record_of = np.repeat(np.arange(self._length), items.lengths)
             records = self._for(record_of, items.items).records(node.records)
@@ -386,7 +386,7 @@ class Evaluation:
             return pc.not_equal(value, "").to_numpy(zero_copy_only=False)
         if value_kind == "list":
             return value.lengths != 0
-        raise Unfit(f"the truth of a {value_kind}")
+        raise NotVectorizable(f"the truth of a {value_kind}")
 
     def _compare(self, operator: str, left: Value, right: Value) -> Any:
         of_numbers, of_texts, exchanged = _COMPARE[operator]
@@ -402,9 +402,9 @@ class Evaluation:
             integers = left if kinds[0] == "int" else right
             low, high = _reach(integers)
             if max(-low, high) > EXACT:
-                raise Inexact("a comparison of large integers with floats")
+                raise RowFallbackRequired("a comparison of large integers with floats")
         elif kinds not in (("int", "int"), ("float", "float"), ("bool", "bool")):
-            raise Unfit(f"{kinds[0]} {operator} {kinds[1]}")
+            raise NotVectorizable(f"{kinds[0]} {operator} {kinds[1]}")
         return of_numbers(_numbers(left), _numbers(right))
 
 
@@ -421,7 +421,7 @@ def _numbers(value: Value) -> Any:
     if isinstance(value, Integers):
         return value.values
     if type(value) is int and not -LONG <= value < LONG:
-        raise Unfit("an integer of more than 64 bits")
+        raise NotVectorizable("an integer of more than 64 bits")
     return value
 
 
@@ -437,7 +437,7 @@ def _of_integers(operator: str, left: Value, right: Value) -> Value:
     furthest, other_furthest = max(-low, high), max(-other_low, other_high)
     if operator == "/":
         if max(furthest, other_furthest) > EXACT:
-            raise Inexact("a quotient of large integers")
+            raise RowFallbackRequired("a quotient of large integers")
         return np.true_divide(_numbers(left), _numbers(right))
     if operator == "+":
         reach = low + other_low, high + other_high
@@ -452,7 +452,7 @@ def _of_integers(operator: str, left: Value, right: Value) -> Value:
         far = furthest if operator == "//" else other_furthest
         reach = -far, far
     if reach[0] < -LONG or reach[1] >= LONG:
-        raise Inexact("integers of more than 64 bits")
+        raise RowFallbackRequired("integers of more than 64 bits")
     return Integers(_CALCULATE[operator](_numbers(left), _numbers(right)), *reach)
 
 
@@ -465,11 +465,11 @@ def outer_names(function: FunctionType) -> Callable[[str], Any]:
             try:
                 return closure[name].cell_contents
             except ValueError:
-                raise Inexact(f"{name} has no value yet") from None
+                raise RowFallbackRequired(f"{name} has no value yet") from None
         for names in (function.__globals__, vars(builtins)):
             if name in names:
                 return names[name]
-        raise Inexact(f"there is no {name}")
+        raise RowFallbackRequired(f"there is no {name}")
 
     return find
 
@@ -483,6 +483,6 @@ def evaluate(
         Unfit, Inexact: see the module's text.
     """
     if expression.parameters != len(arguments):
-        raise Unfit(f"the function takes {expression.parameters} arguments")
+        raise NotVectorizable(f"the function takes {expression.parameters} arguments")
     with np.errstate(all="ignore"):
         return Evaluation(arguments, length, outer_names(function)).value(expression.result)

@@ -21,12 +21,13 @@ from flowyarn.expressions.tree import (
     Argument,
     Binary,
     Call,
-    Choice,
     Comparison,
     Constant,
     Each,
     Expression,
     Field,
+    FreeVariable,
+    IfElse,
     Items,
     Logical,
     Method,
@@ -34,7 +35,6 @@ from flowyarn.expressions.tree import (
     NewRow,
     Node,
     One,
-    Outer,
     Steps,
     Unary,
     Unpacked,
@@ -80,7 +80,7 @@ METHODS: Final[dict[str, tuple[tuple[type, ...], ...]]] = {
 _COMPREHENSIONS: Final = ast.ListComp | ast.GeneratorExp
 
 
-class NoExpression(Exception):
+class UnsupportedFunction(Exception):
     """The function is none that can be carried out on columns; the text says why."""
 
 
@@ -91,10 +91,10 @@ def expression_of(function: Any) -> Expression:
         function: a lambda, or a `def` that sets variables, decides, and returns or yields.
 
     Raises:
-        NoExpression: it does more than an expression can say, or its source is not there.
+        UnsupportedFunction: it does more than an expression can say, or its source is not there.
     """
     if type(function) is not FunctionType:
-        raise NoExpression("it is no plain function")
+        raise UnsupportedFunction("it is no plain function")
     node = _syntax_of(function.__code__)
     arguments = node.args
     if (
@@ -104,7 +104,7 @@ def expression_of(function: Any) -> Expression:
         or arguments.posonlyargs
         or arguments.defaults
     ):
-        raise NoExpression("it has other parameters than its records")
+        raise UnsupportedFunction("it has other parameters than its records")
     parameters = [argument.arg for argument in arguments.args]
     yields = inspect.isgeneratorfunction(function)
     code = function.__code__
@@ -193,9 +193,9 @@ class _Reader:
                 test = self.read(statement.test)
                 yes = self._branch().returned(statement.body)
                 no = self._branch().returned([*statement.orelse, *body[index + 1 :]])
-                return _after(variables, Choice(test, yes, no))
+                return _after(variables, IfElse(test, yes, no))
             variables += self._assigned(statement)
-        raise NoExpression("it may return nothing")
+        raise UnsupportedFunction("it may return nothing")
 
     def records(self, body: list[ast.stmt]) -> Node:
         """What statements yield, or return in a list."""
@@ -204,7 +204,7 @@ class _Reader:
             if isinstance(statement, ast.If | ast.For | ast.Return) or _is_yield(statement):
                 return _after(variables, self._records_of(statement, body[index + 1 :]))
             variables += self._assigned(statement)
-        raise NoExpression("it may yield nothing")
+        raise UnsupportedFunction("it may yield nothing")
 
     def _records_of(self, statement: ast.stmt, rest: list[ast.stmt]) -> Node:
         match statement:
@@ -304,7 +304,7 @@ class _Reader:
             return self._names[node.id]
         if node.id in self._scope.variables:
             raise _in_the_way(node, f"{node.id} before it has a value")
-        return Outer(node.id)
+        return FreeVariable(node.id)
 
     @read.register
     def _(self, node: ast.Subscript) -> Node:
@@ -377,7 +377,7 @@ class _Reader:
 
     @read.register
     def _(self, node: ast.IfExp) -> Node:
-        return Choice(self.read(node.test), self.read(node.body), self.read(node.orelse))
+        return IfElse(self.read(node.test), self.read(node.body), self.read(node.orelse))
 
     @read.register
     def _(self, node: ast.Call) -> Node:
@@ -430,8 +430,8 @@ def _after(variables: list[Named], result: Node) -> Node:
     return Steps(tuple(variables), result) if variables else result
 
 
-def _in_the_way(node: ast.AST, what: str) -> NoExpression:
-    return NoExpression(f"{what} in line {getattr(node, 'lineno', '?')}")
+def _in_the_way(node: ast.AST, what: str) -> UnsupportedFunction:
+    return UnsupportedFunction(f"{what} in line {getattr(node, 'lineno', '?')}")
 
 
 # ------------------------------------------------------------------------------------- the source
@@ -443,7 +443,7 @@ def _syntax_of(code: CodeType) -> ast.Lambda | ast.FunctionDef:
     # The code of the file must be the function's own: equal bytecode, constants, names and
     # positions.
     if code not in codes:
-        raise NoExpression("its source has changed, or is not there")
+        raise UnsupportedFunction("its source has changed, or is not there")
     spots = [spot for spot in code.co_positions() if None not in spot and spot[3] != 0]
 
     def holds(node: ast.Lambda | ast.FunctionDef) -> bool:
@@ -457,7 +457,7 @@ def _syntax_of(code: CodeType) -> ast.Lambda | ast.FunctionDef:
         node for node in nodes if getattr(node, "name", "<lambda>") == code.co_name and holds(node)
     ]
     if not spots or not candidates:
-        raise NoExpression("its source was not found")
+        raise UnsupportedFunction("its source was not found")
     # The innermost function at that place.
     return max(candidates, key=lambda node: (node.lineno, node.col_offset))
 
@@ -470,7 +470,7 @@ def _compiled(path: str) -> tuple[set[CodeType], list[ast.Lambda | ast.FunctionD
         tree = ast.parse(text, path)
         module = compile(tree, path, "exec", dont_inherit=True)
     except (SyntaxError, ValueError) as error:
-        raise NoExpression("its source cannot be read") from error
+        raise UnsupportedFunction("its source cannot be read") from error
     nodes = [one for one in ast.walk(tree) if isinstance(one, ast.Lambda | ast.FunctionDef)]
     return set(_codes(module)), nodes
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from types import FunctionType, MethodType
 from typing import Any, Final
 
-from flowyarn.expressions.from_function import NoExpression, expression_of
+from flowyarn.expressions.from_function import UnsupportedFunction, expression_of
 from flowyarn.expressions.tree import (
     Argument,
     Binary,
@@ -44,7 +44,7 @@ def merges(function: Any, key_field: int | str | None) -> bool:
         created, added, merged = (
             _result_of(getattr(function, name)) for name in ("create_accumulator", "add", "merge")
         )
-    except NoExpression:
+    except UnsupportedFunction:
         return False
     if _mentions(created, _SELF):
         return False
@@ -63,10 +63,10 @@ def merges(function: Any, key_field: int | str | None) -> bool:
 def _result_of(method: Any) -> Node:
     function = method.__func__ if isinstance(method, MethodType) else None
     if not isinstance(function, FunctionType):
-        raise NoExpression("it is no method")
+        raise UnsupportedFunction("it is no method")
     expression = expression_of(function)
     if expression.is_many:
-        raise NoExpression("it gives a list or a generator")
+        raise UnsupportedFunction("it gives a list or a generator")
     result: Node = _plain(expression.result)
     return result
 

@@ -10,9 +10,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from flowyarn.expressions.values import (
-    Inexact,
     Lists,
-    Unfit,
+    NotVectorizable,
+    RowFallbackRequired,
     Value,
     kind_of,
     offsets_of,
@@ -36,7 +36,7 @@ def parsed(texts: pa.Array, kind: str) -> Value:
     """`int(text)` or `float(text)`."""
     pattern, arrow_type = _PARSED[kind]
     if not pc.all(pc.match_substring_regex(texts, pattern)).as_py():
-        raise Inexact(f"{kind}() of a text that is no plain number")
+        raise RowFallbackRequired(f"{kind}() of a text that is no plain number")
     return read_column(texts.cast(arrow_type))
 
 
@@ -46,13 +46,13 @@ def text_of(value: Value) -> pa.Array:
     if value_kind == "int":
         return pa.array(value.values).cast(pa.string())
     if value_kind != "str":
-        raise Unfit(f"the text of a {value_kind}")
+        raise NotVectorizable(f"the text of a {value_kind}")
     return value
 
 
 def _split(texts: pa.Array, separator: str | None = None, most: int = -1) -> Lists:
     if separator == "":
-        raise Inexact("an empty separator")
+        raise RowFallbackRequired("an empty separator")
     if separator is not None:
         split = pc.split_pattern(texts, separator, max_splits=most if most >= 0 else None)
         return Lists(split.flatten(), split.offsets.to_numpy().astype(np.int64))
@@ -69,7 +69,7 @@ def _split(texts: pa.Array, separator: str | None = None, most: int = -1) -> Lis
 def _cased(change: Callable[..., Any]) -> Callable[[pa.Array], pa.Array]:
     def changed(texts: pa.Array) -> pa.Array:
         if not pc.all(pc.string_is_ascii(texts)).as_py():
-            raise Inexact("letters of other scripts")
+            raise RowFallbackRequired("letters of other scripts")
         return change(texts)
 
     return changed
@@ -92,7 +92,7 @@ def _tested(test: Callable[..., Any]) -> Callable[..., Array]:
 
 def _replaced(texts: pa.Array, old: str, new: str) -> pa.Array:
     if old == "":
-        raise Inexact("nothing is replaced")
+        raise RowFallbackRequired("nothing is replaced")
     return pc.replace_substring(texts, old, new)
 
 

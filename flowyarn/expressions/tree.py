@@ -28,7 +28,7 @@ class Argument(Node, frozen=True):
     index: int
 
 
-class Outer(Node, frozen=True):
+class FreeVariable(Node, frozen=True):
     """What a name outside of the function stands for; looked up anew whenever it is needed."""
 
     name: str
@@ -87,7 +87,7 @@ class Logical(Node, frozen=True):
     right: Node
 
 
-class Choice(Node, frozen=True):
+class IfElse(Node, frozen=True):
     """`yes if test else no`."""
 
     test: Node

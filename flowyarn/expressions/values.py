@@ -27,11 +27,11 @@ EXACT: Final = 2**53
 _CONSTANTS: Final = (int, float, str, bool)
 
 
-class Unfit(Exception):
+class NotVectorizable(Exception):
     """Columns of these types cannot be worked on; the text says why."""
 
 
-class Inexact(Exception):
+class RowFallbackRequired(Exception):
     """The records of this batch have to go through the function itself."""
 
 
@@ -47,7 +47,7 @@ class Integers:
 
     def __init__(self, values: Array, low: int, high: int) -> None:
         if low < -LONG or high >= LONG:
-            raise Inexact("integers of more than 64 bits")
+            raise RowFallbackRequired("integers of more than 64 bits")
         self.values = values
         self.low = low
         self.high = high
@@ -81,7 +81,7 @@ class Lists:
         """One item of each list."""
         lengths = self.lengths
         if not np.all(lengths > index if index >= 0 else lengths >= -index):
-            raise Inexact("a list is too short")
+            raise RowFallbackRequired("a list is too short")
         return chosen(self.items, (self.offsets[:-1] if index >= 0 else self.offsets[1:]) + index)
 
     def chosen(self, which: Array) -> Lists:
@@ -121,18 +121,18 @@ class Record:
         field = node.field
         if isinstance(field, str):
             if self._names is None or field not in self._names:
-                raise Unfit(f"the records have no field {field!r}")
+                raise NotVectorizable(f"the records have no field {field!r}")
             if node.attribute and hasattr(Row, field):
-                raise Unfit(f"{field!r} is an attribute of every Row")
+                raise NotVectorizable(f"{field!r} is an attribute of every Row")
             return self._names.index(field)
         if not -len(self.fields) <= field < len(self.fields):
-            raise Unfit(f"the records have no field {field}")
+            raise NotVectorizable(f"the records have no field {field}")
         return field % len(self.fields)
 
     def __getitem__(self, position: int) -> Value:
         if position not in self._read:
             if self._readable is not None and not self._readable[position]:
-                raise Unfit("a field is in an encoded form")
+                raise NotVectorizable("a field is in an encoded form")
             self._read[position] = read_column(self.fields[position])
         return self._read[position]
 
@@ -168,7 +168,7 @@ def read_column(column: Value) -> Value:
         column = column.dictionary_decode()
     arrow_type = column.type
     if column.null_count:
-        raise Inexact("there are nulls")
+        raise RowFallbackRequired("there are nulls")
     if pa.types.is_integer(arrow_type) and arrow_type != pa.uint64():
         values = column.to_numpy().astype(np.int64, copy=False)
         low, high = (int(values.min()), int(values.max())) if len(values) else (0, 0)
@@ -179,7 +179,7 @@ def read_column(column: Value) -> Value:
         return column.to_numpy(zero_copy_only=False)
     if pa.types.is_string(arrow_type) or pa.types.is_large_string(arrow_type):
         return column.cast(pa.string()) if pa.types.is_large_string(arrow_type) else column
-    raise Unfit(f"a column of the type {arrow_type}")
+    raise NotVectorizable(f"a column of the type {arrow_type}")
 
 
 def kind_of(value: Value) -> str:
@@ -204,7 +204,7 @@ def full(value: Value, length: int) -> Value:
     """A constant as a column; a column as it is."""
     if type(value) is int:
         if not -LONG <= value < LONG:
-            raise Unfit("an integer of more than 64 bits")
+            raise NotVectorizable("an integer of more than 64 bits")
         return Integers(np.full(length, value, np.int64), value, value)
     if type(value) in (float, bool):
         return np.full(length, value)
@@ -233,7 +233,7 @@ def to_arrow(value: Value, length: int) -> pa.Array:
         return pa.array(value)
     if isinstance(value, pa.Array):
         return value
-    raise Unfit("a record inside of records")
+    raise NotVectorizable("a record inside of records")
 
 
 def chosen(value: Value, which: Array) -> Value:
@@ -256,7 +256,7 @@ def merged(mask: Array, yes: Value, no: Value) -> Value:
         return tuple([merged(mask, a, b) for a, b in zip(yes, no, strict=True)])
     value_kind = kind_of(yes)
     if value_kind != kind_of(no) or value_kind not in ("int", "float", "bool", "str"):
-        raise Unfit(f"{value_kind} or {kind_of(no)}, as the record says")
+        raise NotVectorizable(f"{value_kind} or {kind_of(no)}, as the record says")
     count = int(np.count_nonzero(mask))
     yes, no = full(yes, count), full(no, len(mask) - count)
     if value_kind == "str":

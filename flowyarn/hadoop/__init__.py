@@ -1,1 +1,1 @@
-"""Hadoop without a JVM: HDFS, Kerberos, delegation tokens, an application's folder."""
+"""Hadoop without a JVM: HDFS, Kerberos, delegation tokens, an application's directory."""

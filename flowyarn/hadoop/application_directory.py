@@ -10,7 +10,7 @@
     jobs/                            see job_records.py
     envs/<sha256>.tar.gz             environments, named by their content
 
-The folder is `/user/<user>/.flowyarn` on the default file system, or below
+The directory is `/user/<user>/.flowyarn` on the default file system, or below
 `yarn.staging-directory`.
 """
 
@@ -29,15 +29,15 @@ from flowyarn.hadoop.hdfs import set_permission, translated, write_atomically
 if TYPE_CHECKING:
     from fsspec import AbstractFileSystem
 
-FOLDER_NAME = ".flowyarn"
+DIRECTORY_NAME = ".flowyarn"
 
 # The names of files in the container of the JobManager.
 CONFIGURATION_FILE = "flow-conf.yaml"
 SECRET_FILE = "secret"
 APPLICATION_FILE = "application.json"
 JOB_FILE = "job.zip"
-#: The folder with the client's Hadoop configuration.
-HADOOP_FOLDER = "hadoop-conf"
+#: The directory with the client's Hadoop configuration.
+HADOOP_DIRECTORY = "hadoop-conf"
 KEYTAB_FILE, KRB5_FILE = "krb5.keytab", "krb5.conf"
 #: The file with Hadoop's tokens, under all names of their services. Each container writes its own.
 TOKENS_FILE = "hadoop-tokens"
@@ -65,7 +65,7 @@ def base_url(default_fs: str, user: str, staging_directory: str | None = None) -
     home = staging_directory or f"/user/{user}"
     if "://" not in home:
         home = f"{default_fs.rstrip('/')}/{home.strip('/')}"
-    return f"{home.rstrip('/')}/{FOLDER_NAME}"
+    return f"{home.rstrip('/')}/{DIRECTORY_NAME}"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -162,8 +162,8 @@ class JobResult:
 T = TypeVar("T", JobManagerAddress, JobResult)
 
 
-class ApplicationFolder:
-    """The folder of one application, and the results beside it.
+class ApplicationDirectory:
+    """The directory of one application, and the results beside it.
 
     Args:
         filesystem: of `base`; see common.hdfs.
@@ -177,17 +177,17 @@ class ApplicationFolder:
         self.url = f"{self._base}/{application_id}"
 
     def create(self) -> None:
-        """Make the folder with its `credentials/`, for their owner only; those that exist stay.
+        """Make the directory with its `credentials/`, for their owner only; those that exist stay.
 
         Raises:
             ClusterError: see `hdfs.filesystem`.
         """
         self._filesystem.makedirs(self._path("credentials"), exist_ok=True)
-        for folder in (self._plain(self.url), self._path("credentials")):
-            set_permission(self._filesystem, folder, 0o700)
+        for directory in (self._plain(self.url), self._path("credentials")):
+            set_permission(self._filesystem, directory, 0o700)
 
     def remove(self) -> None:
-        """Remove the folder with all that is in it; none there is fine.
+        """Remove the directory with all that is in it; none there is fine.
 
         Raises:
             ClusterError: it cannot be removed.
@@ -248,18 +248,18 @@ class ApplicationFolder:
 
     def write_result(self, result: JobResult) -> None:
         """Leave a job's result for whoever asks after the application has ended."""
-        folder = f"{self._base}/results"
-        self._filesystem.makedirs(self._plain(folder), exist_ok=True)
-        set_permission(self._filesystem, self._plain(folder), 0o700)
-        path = self._plain(f"{folder}/{result.job_id}.json")
+        directory = f"{self._base}/results"
+        self._filesystem.makedirs(self._plain(directory), exist_ok=True)
+        set_permission(self._filesystem, self._plain(directory), 0o700)
+        path = self._plain(f"{directory}/{result.job_id}.json")
         write_atomically(self._filesystem, path, result.to_json().encode())
 
     def write_failed_calls(self, job_id: str, archive: bytes) -> None:
         """Leave what a job's functions failed on beside its result."""
-        folder = f"{self._base}/results"
-        self._filesystem.makedirs(self._plain(folder), exist_ok=True)
-        set_permission(self._filesystem, self._plain(folder), 0o700)
-        path = self._plain(f"{folder}/{job_id}{_FAILED_CALLS}")
+        directory = f"{self._base}/results"
+        self._filesystem.makedirs(self._plain(directory), exist_ok=True)
+        set_permission(self._filesystem, self._plain(directory), 0o700)
+        path = self._plain(f"{directory}/{job_id}{_FAILED_CALLS}")
         write_atomically(self._filesystem, path, archive)
 
     def read_result(self, job_id: str) -> JobResult | None:
@@ -273,13 +273,13 @@ class ApplicationFolder:
         return None if text is None else _checked(JobResult, text, url)
 
     def write(self, data: bytes, *names: str) -> None:
-        """Write a file of the folder, in one step."""
+        """Write a file of the directory, in one step."""
         path = self._path(*names)
         self._filesystem.makedirs(path.rpartition("/")[0], exist_ok=True)
         write_atomically(self._filesystem, path, data)
 
     def read(self, *names: str) -> bytes | None:
-        """A file of the folder; None where there is none."""
+        """A file of the directory; None where there is none."""
         return self._read(self._path(*names))
 
     def _read(self, path: str) -> bytes | None:
@@ -310,8 +310,8 @@ class ApplicationFolder:
         return path
 
 
-def application_folders(filesystem: AbstractFileSystem, base: str) -> list[str]:
-    """The ids of applications that have a folder below `base`.
+def application_directories(filesystem: AbstractFileSystem, base: str) -> list[str]:
+    """The ids of applications that have a directory below `base`.
 
     Raises:
         ClusterError: HDFS cannot be reached.
@@ -328,7 +328,7 @@ def read_failed_calls(filesystem: AbstractFileSystem, base: str, job_id: str) ->
     """What a job's functions failed on, after its application has ended; None if nothing is kept.
 
     Args:
-        filesystem, base: see ApplicationFolder.
+        filesystem, base: see ApplicationDirectory.
         job_id: the job's id, or the beginning of one.
 
     Raises:
@@ -357,7 +357,7 @@ def remove_results(filesystem: AbstractFileSystem, base: str, before_ms: int) ->
     except FileNotFoundError:
         return
     for one in found:
-        # HDFS gives the time in milliseconds, a local folder in seconds.
+        # HDFS gives the time in milliseconds, a local directory in seconds.
         written_ms = one.get("modification_time", 1000 * one.get("mtime", math.inf))
         if written_ms < before_ms:
             with suppress(FileNotFoundError):  # another client removed the file first

@@ -34,9 +34,9 @@ T = TypeVar("T")
 SCHEMES = ("hdfs", "viewfs")
 
 #: The environment variable that says how long to wait for an active NameNode (s).
-PATIENCE_VARIABLE = "FLOW_HDFS_PATIENCE_S"
+RETRY_TIMEOUT_VARIABLE = "FLOW_HDFS_RETRY_TIMEOUT_S"
 #: The default for that (s): short, since a person may be waiting.
-_PATIENCE_S = 4
+_RETRY_TIMEOUT_S = 4
 #: The pause between two attempts (ms). (The pauses of hdfs-native itself grow to minutes.)
 _PAUSE_MS = 1000
 
@@ -56,11 +56,11 @@ _METHODS = ("info", "ls", "mkdir", "mv", "rmdir", "rm", "touch", "modified", "du
 
 
 class HdfsNotFoundError(ClusterError, FileNotFoundError):
-    """There is no such file or folder. Also a FileNotFoundError, as fsspec's rules want it."""
+    """There is no such file or directory. Also a FileNotFoundError, as fsspec's rules want it."""
 
 
 class HdfsExistsError(ClusterError, FileExistsError):
-    """There is a file or folder of that name already."""
+    """There is a file or directory of that name already."""
 
 
 class HdfsPermissionError(ClusterError, PermissionError):
@@ -82,7 +82,7 @@ class SafeModeError(ClusterError):
 
 
 class HdfsQuotaError(ClusterError):
-    """A folder may not have more, or larger, files."""
+    """A directory may not have more, or larger, files."""
 
 
 def filesystem(url: str) -> AbstractFileSystem:
@@ -111,7 +111,7 @@ def _instance(scheme: str, host: str | None, port: int | None, pid: int) -> Abst
     That lets go of all that it keeps in every forked process. There hdfs-native waits for threads
     that a fork does not take along, for ever.
     """
-    tries = patience_s() * 1000 // _PAUSE_MS
+    tries = retry_timeout_s() * 1000 // _PAUSE_MS
     settings = {
         **_included_settings(),
         "dfs.client.failover.max.attempts": str(max(1, tries)),
@@ -133,9 +133,9 @@ def _included_settings() -> dict[str, str]:
     return {key: value for site in sites for key, value in site.items()}
 
 
-def patience_s() -> int:
+def retry_timeout_s() -> int:
     """How long an operation here waits for a NameNode that serves."""
-    return int(os.environ.get(PATIENCE_VARIABLE, _PATIENCE_S))
+    return int(os.environ.get(RETRY_TIMEOUT_VARIABLE, _RETRY_TIMEOUT_S))
 
 
 def twice(ask: Callable[[], T]) -> T:
@@ -153,7 +153,7 @@ def twice(ask: Callable[[], T]) -> T:
 
 
 def set_permission(on: AbstractFileSystem, path: str, mode: int) -> None:
-    """Give a file or folder these permissions.
+    """Give a file or directory these permissions.
 
     Raises:
         ClusterError: they cannot be set.
@@ -207,7 +207,7 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
     text = str(error)
     first = _first_line(text) or repr(error)
     if isinstance(error, FileNotFoundError) or "FileNotFoundException" in text:
-        # A whole sentence is worth showing: it says what is missing, such as the folder, or the
+        # A whole sentence is worth showing: it says what is missing, such as the directory, or the
         # file to be renamed.
         detail = first if " " in first else None
         return HdfsNotFoundError(f"{path} does not exist on HDFS", detail=detail)
@@ -230,19 +230,20 @@ def translated(error: BaseException, path: str) -> ClusterError | ConfigurationE
         return HdfsQuotaError(
             f"a quota of HDFS leaves no room for {path}",
             detail=first,
-            hint="`hdfs dfs -count -q -h FOLDER` shows quotas and what is used of them",
+            hint="`hdfs dfs -count -q -h DIRECTORY` shows quotas and what is used of them",
         )
     if "No fs.defaultFS" in text:
         return ConfigurationError(
             f"which HDFS is meant by {path}/ is not known",
-            detail="HADOOP_CONF_DIR names no folder with a core-site.xml that has fs.defaultFS",
+            detail="HADOOP_CONF_DIR names no directory with a core-site.xml that has fs.defaultFS",
             hint="set it, or name the NameNode: hdfs://HOST:8020/...",
         )
     if "No NameNode hosts found" in text:
         return ConfigurationError(
             f"the NameNodes of {path} are not known",
             detail="hdfs-site.xml has no dfs.ha.namenodes for that nameservice",
-            hint="HADOOP_CONF_DIR must be the folder of the cluster's configuration; a NameNode's "
+            hint="HADOOP_CONF_DIR must be the directory of the cluster's configuration; a "
+            "NameNode's "
             "own address has a port: hdfs://HOST:8020/...",
         )
     if isinstance(error, OSError):
@@ -277,10 +278,10 @@ def _first_line(text: str) -> str:
 
 
 def _hint_of_denial(denial: str) -> str:
-    # Home folders are below /user. A user without one may not be allowed to create it.
+    # Home directories are below /user. A user without one may not be allowed to create it.
     if 'access=WRITE, inode="/user"' in denial:
         return (
-            "this user has no home folder on HDFS; its administrator makes one: "
+            "this user has no home directory on HDFS; its administrator makes one: "
             "hdfs dfs -mkdir /user/NAME, then hdfs dfs -chown NAME /user/NAME"
         )
     return "HADOOP_USER_NAME names the user where HDFS does not ask for Kerberos"
@@ -400,7 +401,7 @@ def after_safe_mode(request: Callable[[], T]) -> T:
         try:
             return request()
         except SafeModeError:
-            if waited_s >= max(patience_s(), SAFE_MODE_TIMEOUT_S):
+            if waited_s >= max(retry_timeout_s(), SAFE_MODE_TIMEOUT_S):
                 raise
         if not waited_s:
             say("HDFS is in safe mode: waiting until it takes changes")

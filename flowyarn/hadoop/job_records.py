@@ -131,7 +131,7 @@ class JobRecords:
 
 def entry_of(applied: str) -> str:
     """Return `<manifest>/<key>` from the JSON with which `flow apply` marks a job, or ""."""
-    return "{folder}/{name}".format_map(msgspec.json.decode(applied)) if applied else ""
+    return "{directory}/{name}".format_map(msgspec.json.decode(applied)) if applied else ""
 
 
 def lost_jobs(

@@ -168,7 +168,7 @@ class SplitEnumeratorContext(Protocol):
         """Tell a reader that no split which it gets from now on has records as old as that.
 
         It emits the watermark when the splits that it has are finished. Only for a source that
-        `leads_event_time`.
+        `uses_enumerator_watermarks`.
         """
         ...
 
@@ -182,8 +182,8 @@ class SplitEnumeratorContext(Protocol):
     ) -> None:
         """Run `work` on another thread and then `handler(result, error)` on the enumerator's.
 
-        This is how an enumerator lists a folder or asks a server: its own methods must not block.
-        With `period_ms` it is done again that long after each end, until the job is over.
+        This is how an enumerator lists a directory or asks a server: its own methods must not
+        block. With `period_ms` it is done again that long after each end, until the job is over.
         """
         ...
 
@@ -212,7 +212,7 @@ class SplitEnumerator(ABC, Generic[S]):
     def handle_split_watermark(self, timestamp_ms: int) -> None:
         """A split was read to its end, and the job's strategy has this watermark for its records.
 
-        Only for a source that `leads_event_time`. After a failure it may be told again.
+        Only for a source that `uses_enumerator_watermarks`. After a failure it may be told again.
         """
         raise AssertionError(f"{type(self).__name__} expects no watermarks")
 
@@ -358,7 +358,7 @@ class Source(ABC):
     #: Whether the source ends by itself.
     boundedness: Boundedness = Boundedness.BOUNDED
     #: Whether reading leaves the external system unchanged: no acknowledgments, no committed
-    #: offsets, no replication slots. `flow rehearse` rejects other sources; see `read_again`.
+    #: offsets, no replication slots. `flow rehearse` rejects other sources; see `bounded_replay`.
     side_effect_free: bool = False
 
     @abstractmethod
@@ -375,7 +375,7 @@ class Source(ABC):
         """The type of the records, where the source knows it."""
         return None
 
-    def leads_event_time(self, split: Any) -> bool:
+    def uses_enumerator_watermarks(self, split: Any) -> bool:
         """Whether a split's watermark is what the enumerator has sent before it, not its records'.
 
         That is for splits which cover the same times and are read one after the other: no reader
@@ -383,7 +383,7 @@ class Source(ABC):
         """
         return False
 
-    def read_again(self, ends: dict[str, Any]) -> Source:
+    def bounded_replay(self, ends: dict[str, Any]) -> Source:
         """Return a bounded copy of this source that is free of side effects, for rehearsals.
 
         By default, a bounded source that declares `side_effect_free` returns itself. Override this
@@ -573,7 +573,7 @@ class Sink(ABC):
     #: Whether it can commit `at_once` (see `SinkWriterContext`). If not, it also waits for the
     #: end of source functions that say they have one.
     commits_at_once: bool = True
-    #: Whether the sink has a `hold_back`, which chooses what is committed later.
+    #: Whether the sink has a `defer_commit`, which chooses what is committed later.
     holds_back: bool = False
     #: Whether results are committed only at the end of the input. If the job ends otherwise,
     #: `clean_up` gets what is in the writers' state and could still be restored by somebody.
@@ -593,7 +593,7 @@ class Sink(ABC):
         """Who commits; None for a sink without a second phase."""
         return None
 
-    def hold_back(self, committables: Sequence[Any], checkpoint_id: int) -> Sequence[bool]:
+    def defer_commit(self, committables: Sequence[Any], checkpoint_id: int) -> Sequence[bool]:
         """Say of each result whether it is to be committed later, together with others.
 
         Called on the coordinator's thread when a checkpoint is complete, with all that it has and

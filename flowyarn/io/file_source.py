@@ -18,7 +18,7 @@ from flowyarn.io.base import (
 )
 from flowyarn.io.file_format import FileFormat, FileSplit
 from flowyarn.io.file_splits import FileEnumerator, FileFinder
-from flowyarn.io.filesystems import from_folder, list_files
+from flowyarn.io.filesystems import from_directory, list_files
 from flowyarn.io.source_reader import SourceReaderBase, SplitReader
 
 if TYPE_CHECKING:
@@ -129,7 +129,7 @@ class FileSourceBuilder:
 
 
 class FileSource(Source):
-    """Reads files and folders, local ones and those of any fsspec URL, in parallel.
+    """Reads files and directories, local ones and those of any fsspec URL, in parallel.
 
     Make one by `FileSource.for_record_stream_format(StreamFormat.text_line_format(), path).build()`
     or `for_bulk_file_format`. One reader reads a file from its beginning to its end, whatever the
@@ -152,9 +152,9 @@ class FileSource(Source):
         self.paths = paths
         self.interval_ms = interval_ms
         self.splits_files = splits_files
-        #: The working folder of the program, for relative paths. Tasks may run in another folder,
-        #: among unpacked archives.
-        self.folder = os.getcwd()
+        #: The working directory of the program, for relative paths. Tasks may run in another
+        #: directory, among unpacked archives.
+        self.directory = os.getcwd()
         if interval_ms is not None:
             self.boundedness = Boundedness.CONTINUOUS_UNBOUNDED
 
@@ -172,7 +172,7 @@ class FileSource(Source):
         self, context: SplitEnumeratorContext, restored: Any = None
     ) -> SplitEnumerator[FileSplit]:
         """Finds the files, once or again and again."""
-        paths = [from_folder(self.folder, path) for path in self.paths]
+        paths = [from_directory(self.directory, path) for path in self.paths]
         splits_files = context.batch if self.splits_files is None else self.splits_files
         finder = FileFinder(paths, self.format, splits_files)
         return FileEnumerator(context, finder, self.interval_ms, restored)
@@ -181,9 +181,9 @@ class FileSource(Source):
         """Reads one split after the other, as the format says."""
         return _FileReader(self.format, context)
 
-    def read_again(self, ends: dict[str, Any]) -> FileSource:
+    def bounded_replay(self, ends: dict[str, Any]) -> FileSource:
         """See Source: the files that are there now."""
-        paths = [from_folder(self.folder, path) for path in self.paths]
+        paths = [from_directory(self.directory, path) for path in self.paths]
         for path in paths:
             if path not in ends:
                 ends[path] = [file.path for file in list_files(path)]

@@ -88,10 +88,10 @@ class FileFinder:
 class FileEnumerator(SplitEnumerator[FileSplit]):
     """Looks for files, once or again and again, and gives their parts to readers that ask.
 
-    Files are looked for on another thread: a large folder, or a far one, takes its time.
+    Files are looked for on another thread: a large directory, or a far one, takes its time.
 
-    A folder that is watched should get its files whole (moved there): a file is read once, as long
-    as it was when it was found.
+    A directory that is watched should get its files whole (moved there): a file is read once, as
+    long as it was when it was found.
 
     Args:
         interval_ms: how long after one look follows the next; None: look once.

@@ -54,7 +54,8 @@ def local_path(path: str) -> str:
     if rest.startswith("//"):
         # The URL has the form file://host/path, where the host is empty or localhost.
         rest = "/" + rest[2:].partition("/")[2] if not rest.startswith("///") else rest[2:]
-    # Hadoop's programs do not quote their URLs: `%3A` is then in the name of a partition's folder.
+    # Hadoop's programs do not quote their URLs: `%3A` is then in the name of a partition's
+    # directory.
     if "%" not in rest or os.path.lexists(re.sub(r"(%[^/]*)/[^%]*$", r"\1", rest)):
         return rest
     from urllib.parse import unquote
@@ -63,7 +64,9 @@ def local_path(path: str) -> str:
 
 
 def absolute(path: str) -> str:
-    """A path that means the same in every folder: tasks may run in another one than the program."""
+    """A path that means the same in every directory: tasks may run in another one than the
+    program.
+    """
     return os.path.abspath(local_path(path)) if is_local(path) else path
 
 
@@ -72,32 +75,32 @@ def resolved(path: str) -> str:
     return os.path.realpath(local_path(path)) if is_local(path) else path
 
 
-def is_inside(path: str, folder: str) -> bool:
-    """Return whether deleting `path` would delete an entry below `folder`.
+def is_inside(path: str, directory: str) -> bool:
+    """Return whether deleting `path` would delete an entry below `directory`.
 
     `..` and local symbolic links in the parent directories are resolved first.
     """
-    if is_local(path) != is_local(folder):
+    if is_local(path) != is_local(directory):
         return False
     if is_local(path):
         parent, name = os.path.split(local_path(path))
-        path, folder = os.path.join(os.path.realpath(parent), name), resolved(folder)
-    elif "::" in path or any(character in path.removeprefix(folder) for character in "*?["):
+        path, directory = os.path.join(os.path.realpath(parent), name), resolved(directory)
+    elif "::" in path or any(character in path.removeprefix(directory) for character in "*?["):
         return False  # fsspec would chain file systems, or expand a pattern
-    return path.startswith(folder.rstrip("/") + "/") and ".." not in path.split("/")
+    return path.startswith(directory.rstrip("/") + "/") and ".." not in path.split("/")
 
 
-def from_folder(folder: str, path: str) -> str:
-    """A relative path as seen from another folder, if only that has it; else as it is."""
-    if not is_local(path) or (exists(path) and os.getcwd() != folder):
+def from_directory(directory: str, path: str) -> str:
+    """A relative path as seen from another directory, if only that has it; else as it is."""
+    if not is_local(path) or (exists(path) and os.getcwd() != directory):
         return path
-    there = os.path.join(folder, local_path(path))
+    there = os.path.join(directory, local_path(path))
     return there if exists(there) else path
 
 
-def join(folder: str, *names: str) -> str:
-    """A path below a folder, for paths and URLs alike."""
-    return "/".join([folder.rstrip("/"), *names])
+def join(directory: str, *names: str) -> str:
+    """A path below a directory, for paths and URLs alike."""
+    return "/".join([directory.rstrip("/"), *names])
 
 
 def _filesystem(url: str) -> tuple[Any, str]:
@@ -112,7 +115,7 @@ def _filesystem(url: str) -> tuple[Any, str]:
     import fsspec
 
     try:
-        # Listings are not cached, since other processes write to the same folders.
+        # Listings are not cached, since other processes write to the same directories.
         filesystem, inner = fsspec.core.url_to_fs(url, use_listings_cache=False)
     except (ImportError, ValueError) as error:
         scheme = url.partition(":")[0]
@@ -130,13 +133,13 @@ def _translated(what: str, path: str, error_class: type[FlowyarnError]) -> Itera
     try:
         yield
     except FileNotFoundError as error:
-        folder = _missing_folder(path)
-        if folder and error_class is OutputError:
-            # The missing file may have a temporary name, so the error names the folder.
-            path = folder
+        directory = _missing_directory(path)
+        if directory and error_class is OutputError:
+            # The missing file may have a temporary name, so the error names the directory.
+            path = directory
         raise error_class(
             f"{path} does not exist",
-            detail=f"while {what}" + (f": there is no folder {folder}" if folder else ""),
+            detail=f"while {what}" + (f": there is no directory {directory}" if directory else ""),
             hint="the path must be reachable from where the job runs"
             + (f"; it was looked for in {os.getcwd()}" if not _absolute(path) else ""),
         ) from error
@@ -145,9 +148,9 @@ def _translated(what: str, path: str, error_class: type[FlowyarnError]) -> Itera
         raise error_class(f"{what} {path} failed: {reason}") from error
 
 
-def _missing_folder(path: str) -> str:
-    folder = os.path.dirname(local_path(path)) if is_local(path) else ""
-    return "" if os.path.isdir(folder) else folder
+def _missing_directory(path: str) -> str:
+    directory = os.path.dirname(local_path(path)) if is_local(path) else ""
+    return "" if os.path.isdir(directory) else directory
 
 
 def _absolute(path: str) -> bool:
@@ -181,7 +184,7 @@ def writing(path: str) -> Any:
 
 
 def list_files(path: str) -> list[FileInfo]:
-    """The file at `path`, or all files below the folder `path`, hidden ones left out, by name.
+    """The file at `path`, or all files below the directory `path`, hidden ones left out, by name.
 
     Raises:
         InputError: there is nothing at that path, or it cannot be listed.
@@ -193,18 +196,18 @@ def list_files(path: str) -> list[FileInfo]:
         if not os.path.isdir(local):
             return [FileInfo(path, os.stat(local).st_size)]
         files: list[FileInfo] = []
-        _list_folder(local, files)
+        _list_directory(local, files)
         return files
 
 
-def _list_folder(folder: str, found: list[FileInfo]) -> None:
-    with os.scandir(folder) as entries:
+def _list_directory(directory: str, found: list[FileInfo]) -> None:
+    with os.scandir(directory) as entries:
         ordered = sorted(entries, key=lambda entry: entry.name)
     for entry in ordered:
         if entry.name.startswith(HIDDEN_PREFIXES):
             continue
         if entry.is_dir():
-            _list_folder(entry.path, found)
+            _list_directory(entry.path, found)
         elif entry.is_file():
             found.append(FileInfo(entry.path, entry.stat().st_size))
 
@@ -226,7 +229,7 @@ def _list_url(url: str) -> list[FileInfo]:
 
 
 def create(path: str) -> BinaryIO:
-    """Make a file, and the folders above it, and open it for writing; an old one is emptied."""
+    """Make a file, and the directories above it, and open it for writing; an old one is emptied."""
     with writing(path):
         if is_local(path):
             local = local_path(path)
@@ -324,7 +327,7 @@ def _hsync(file: BinaryIO) -> bool:
 
 
 def rename(source: str, target: str) -> None:
-    """Give a file its final name, in a folder that is made; one of that name is replaced.
+    """Give a file its final name, in a directory that is made; one of that name is replaced.
 
     On local file systems and HDFS this is atomic: the target is the whole file, or not there.
     """
@@ -447,38 +450,40 @@ def _is_hdfs(path: str) -> bool:
     return path.partition(":")[0].lower() in hdfs.SCHEMES
 
 
-def folder_id(folder: str) -> int:
-    """Tells a local folder from those of other machines that have its path; others are the same."""
-    if not is_local(folder):
+def directory_id(directory: str) -> int:
+    """Tells a local directory from those of other machines that have its path; others are the
+    same.
+    """
+    if not is_local(directory):
         return 0
     try:
-        return os.stat(local_path(folder)).st_ino
+        return os.stat(local_path(directory)).st_ino
     except FileNotFoundError:
         return -1
 
 
-def names(folder: str) -> list[str]:
-    """What is in a folder, hidden files too; nothing where there is none."""
-    with writing(folder):
+def names(directory: str) -> list[str]:
+    """What is in a directory, hidden files too; nothing where there is none."""
+    with writing(directory):
         try:
-            if is_local(folder):
-                return os.listdir(local_path(folder))
-            filesystem, inner = _filesystem(folder)
+            if is_local(directory):
+                return os.listdir(local_path(directory))
+            filesystem, inner = _filesystem(directory)
             return [str(one).rpartition("/")[2] for one in filesystem.ls(inner, detail=False)]
         except FileNotFoundError:
             return []
 
 
 def exists(path: str) -> bool:
-    """Whether there is a file or folder at that path."""
+    """Whether there is a file or directory at that path."""
     if is_local(path):
         return os.path.exists(local_path(path))
     filesystem, inner = _filesystem(path)
     return bool(filesystem.exists(inner))
 
 
-def is_folder(path: str) -> bool:
-    """Whether there is a folder at that path."""
+def is_directory(path: str) -> bool:
+    """Whether there is a directory at that path."""
     if is_local(path):
         return os.path.isdir(local_path(path))
     filesystem, inner = _filesystem(path)

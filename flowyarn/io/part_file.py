@@ -52,30 +52,31 @@ class Pending:
     Attributes:
         target: what it is to be called.
         parts: what it consists of.
-        folder_id: tells the folder of its parts from one that has the same path on another machine.
+        directory_id: tells the directory of its parts from one that has the same path on another
+            machine.
         replaces: a file that has the name by then may go.
     """
 
     target: str
     parts: tuple[Part, ...]
-    folder_id: int
+    directory_id: int
     replaces: bool = False
 
     @classmethod
     def of(cls, target: str, *parts: Part, replaces: bool = False) -> Self:
         """A file whose parts were written on this machine."""
-        return cls(target, parts, fs.folder_id(_folder_of(parts[0])), replaces)
+        return cls(target, parts, fs.directory_id(_directory_of(parts[0])), replaces)
 
 
-def _folder_of(part: Part) -> str:
+def _directory_of(part: Part) -> str:
     return part.path.rpartition("/")[0] or "/"
 
 
 def hidden_path(path: str, context: SinkWriterContext) -> str:
     """Where a writer writes what is to be called `path`: beside it."""
-    folder, _, name = path.rpartition("/")
+    directory, _, name = path.rpartition("/")
     writer = f"{context.sink_id}.{context.subtask_index}-{context.attempt_id[:16]}"
-    return fs.join(folder, f".{name}.inprogress.{writer}")
+    return fs.join(directory, f".{name}.inprogress.{writer}")
 
 
 def is_own(part: Part, sink_id: str) -> bool:
@@ -123,7 +124,7 @@ def complete(file: Pending) -> None:
         if len(left) == len(file.parts) or (left and not fs.exists(file.target)):
             raise
         if not left and not fs.exists(file.target):
-            check_folder(file)
+            check_directory(file)
             # The file had been complete, and a consumer has removed it since.
             logger.warning("a file is gone that was to be completed path=%s", file.target)
 
@@ -177,36 +178,36 @@ def _name(path: str, file: Pending) -> None:
         fs.remove(path)  # the file was published before, so this copy is left over
 
 
-def check_folder(file: Pending) -> None:
+def check_directory(file: Pending) -> None:
     """See whether a file whose parts are gone was written where it is looked for.
 
     Raises:
         OutputError: it was written on another machine.
     """
-    folder = _folder_of(file.parts[0])
-    if fs.folder_id(folder) != file.folder_id:
+    directory = _directory_of(file.parts[0])
+    if fs.directory_id(directory) != file.directory_id:
         raise OutputError(
             f"{file.target} cannot be completed: it was written on another machine",
-            detail=f"{folder} is another folder there than where the JobManager runs",
-            hint="write to a folder that all machines share",
+            detail=f"{directory} is another directory there than where the JobManager runs",
+            hint="write to a directory that all machines share",
         )
 
 
 def remove_hidden(
-    folder: str, sink_id: str, is_later: Callable[[str], bool], kept: Collection[str] = ()
+    directory: str, sink_id: str, is_later: Callable[[str], bool], kept: Collection[str] = ()
 ) -> None:
-    """Remove what writers of a sink have left in a folder.
+    """Remove what writers of a sink have left in a directory.
 
     Args:
-        folder: where the hidden files are.
+        directory: where the hidden files are.
         sink_id: names the sink.
         is_later: see `Sink.clean_up`.
         kept: paths that stay.
     """
-    for name in fs.names(folder or "/"):
+    for name in fs.names(directory or "/"):
         writer = name.partition(f".inprogress.{sink_id}.")[2]  # the name is made by `hidden_path`
         if name.startswith(".") and writer and not is_later(writer.partition("-")[2]):
-            path = fs.join(folder, name)
+            path = fs.join(directory, name)
             if path not in kept:
                 fs.remove(path)
 

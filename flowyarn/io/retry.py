@@ -9,9 +9,9 @@ from typing import Any, Final
 
 #: How long to wait for a server that does not answer when a job starts, s. It is short, so that a
 #: wrong address is reported soon.
-START_PATIENCE_S: Final = 60.0
+START_RETRY_TIMEOUT_S: Final = 60.0
 #: How long to wait for a server that stops answering later, s. A crashed node is back in less.
-PATIENCE_S: Final = 300.0
+RETRY_TIMEOUT_S: Final = 300.0
 
 #: The interval at which an outage is logged, s.
 LOG_INTERVAL_S: Final = 30.0
@@ -22,7 +22,7 @@ _LONGEST_S: Final = 5.0
 _STEP_S: Final = 0.1
 
 
-def growing_pauses(total_s: float) -> Iterator[float]:
+def exponential_backoff(total_s: float) -> Iterator[float]:
     """Pauses in seconds, each twice as long as the last and none over 5 s; `total_s` together."""
     pause_s = _FIRST_S
     while total_s > 0:

@@ -14,7 +14,7 @@ class FixedSplitEnumerator(SplitEnumerator[Any]):
 
     Args:
         splits: makes the splits; called once, in `start`, unless state is restored. It may take
-            some time (listing a folder) but should not wait for anything.
+            some time (listing a directory) but should not wait for anything.
         restored: what `snapshot_state` gave.
     """
 

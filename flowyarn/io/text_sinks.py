@@ -1,6 +1,6 @@
 """`write_as_text` and `write_as_csv`: one file, or one a subtask.
 
-One subtask writes the file `path`; several write files `1` to `n` in a folder of that name.
+One subtask writes the file `path`; several write files `1` to `n` in a directory of that name.
 
 * A stream that ends is written to hidden files, which get the target's name when the input has
   ended: what can be seen is whole. Each attempt writes a file of its own; if there were several,
@@ -44,8 +44,8 @@ Format = Callable[[RecordBatch], str]
 class _OneFileSink(Sink, ABC):
     """Base: where the file is, and that it is whole.
 
-    A local path has to be in a folder that all machines of the cluster share: the job's coordinator
-    process, beside the JobManager, completes the files.
+    A local path has to be in a directory that all machines of the cluster share: the job's
+    coordinator process, beside the JobManager, completes the files.
     """
 
     two_phase = True
@@ -78,7 +78,7 @@ class _OneFileSink(Sink, ABC):
             self._check(target, context)
         replaces = self.overwrite or _is_earlier_trys(context)
         if not context.bounded:
-            known = [one for one in recovered if isinstance(one, GrownFile)]
+            known = [one for one in recovered if isinstance(one, CommittedPrefix)]
             opened = self._open_growing(known, context)
             return _GrowingWriter(*opened, context, make_text, replaces or is_restored)
         if is_restored and (fs.exists(target) or _is_file(target.rpartition("/")[0])):
@@ -90,7 +90,7 @@ class _OneFileSink(Sink, ABC):
         return _HiddenWriter(self.path, target, parts, context, make_text, replaces)
 
     def _open_growing(
-        self, known: Sequence[GrownFile], context: SinkWriterContext
+        self, known: Sequence[CommittedPrefix], context: SinkWriterContext
     ) -> tuple[str, BinaryIO | None, int]:
         """The file of a stream without an end: its path, itself if it is there, and its length."""
         own = [one for one in known if one.sink_id == context.sink_id]
@@ -128,10 +128,10 @@ class _OneFileSink(Sink, ABC):
         return _target(name, context)
 
     def _check(self, target: str, context: SinkWriterContext) -> None:
-        if fs.is_folder(target):
+        if fs.is_directory(target):
             raise OutputTargetError(
-                f"cannot write the file {target}: a folder has that name",
-                hint="name another file, or remove the folder",
+                f"cannot write the file {target}: a directory has that name",
+                hint="name another file, or remove the directory",
             )
         if self.overwrite:
             if context.parallelism > 1:
@@ -145,7 +145,7 @@ class _OneFileSink(Sink, ABC):
             raise _exists(target)
 
     def _make_room(self, context: SinkWriterContext) -> None:
-        """Remove what would be in the way of the folder, or look like part of it."""
+        """Remove what would be in the way of the directory, or look like part of it."""
         if _is_file(self.path):
             fs.remove(self.path)
         elif context.subtask_index == 0 and fs.exists(self.path):
@@ -173,7 +173,7 @@ def _target(path: str, context: SinkWriterContext) -> str:
 
 
 def _is_file(path: str) -> bool:
-    return fs.exists(path) and not fs.is_folder(path)
+    return fs.exists(path) and not fs.is_directory(path)
 
 
 class TextFileSink(_OneFileSink):
@@ -272,7 +272,7 @@ def _csv_of_columns(columns: Any, field_delimiter: str, row_delimiter: str) -> s
 
 
 @dataclass(frozen=True)
-class GrownFile(Part):
+class CommittedPrefix(Part):
     """A file that can be seen, as far as a checkpoint has it.
 
     Attributes:
@@ -436,7 +436,9 @@ class _GrowingWriter(_TextWriter):
 
     def snapshot_state(self, checkpoint_id: int) -> list[Any]:
         context = self._context
-        return [GrownFile(self._target, self._length, False, context.sink_id, context.parallelism)]
+        return [
+            CommittedPrefix(self._target, self._length, False, context.sink_id, context.parallelism)
+        ]
 
     def close(self) -> None:
         self._close_file()

@@ -1,23 +1,24 @@
-"""What the pods of a cluster have in common: names, folders, files, ports."""
+"""What the pods of a cluster have in common: names, directories, files, ports."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Any, Final
 
-#: The folder where the cluster's Secret is mounted: flow-conf.yaml and other files of the client.
-CONFIGURATION_FOLDER: Final = "/opt/flowyarn/conf"
-#: The folder for files of the processes: logs, the program, and temporary files (unless
+#: The directory where the cluster's Secret is mounted: flow-conf.yaml and other files of the
+#: client.
+CONFIGURATION_DIRECTORY: Final = "/opt/flowyarn/conf"
+#: The directory for files of the processes: logs, the program, and temporary files (unless
 #: `io.tmp.dirs` is set).
-WORK_FOLDER: Final = "/tmp/flowyarn"
+WORK_DIRECTORY: Final = "/tmp/flowyarn"
 #: The file with the description of a TaskManager's pod, without its name, for the JobManager.
 TASK_MANAGER_FILE: Final = "taskmanager-pod.json"
 #: The two kinds of clusters: for all jobs that are submitted, or for one program.
 SESSION, APPLICATION = "session", "application"
 #: The file with the packed program, and the one with its URL if it is too large for a Secret.
 PROGRAM_FILE, PROGRAM_URL_FILE = "program.zip", "program.url"
-#: The folder in the work folder where the program is unpacked.
-PROGRAM_FOLDER: Final = "program"
+#: The directory in the work directory where the program is unpacked.
+PROGRAM_DIRECTORY: Final = "program"
 
 #: The default ports, as in Flink.
 REST_PORT: Final = 8081

@@ -6,13 +6,13 @@ it is made from columns, and which columns rows become, is said by the batch's `
 
 Beside the records travel, all optional and parallel to them:
 
-* `timestamps`: event time in ms since the epoch, an `array('q')`; NO_TIMESTAMP marks a record
+* `timestamps`: event time in ms since the epoch, an `array('q')`; NO_TIMESTAMP watermarks a record
   that has none, and `None` says that no record of the batch has one;
 * `keys`: the key of every record, computed once by the partitioner so that the keyed operator
   behind the exchange need not call the user's key selector again;
 * `key_numbers`: what numbers the partitioner gave to the keys of a batch of columns, so that the
   keyed operator behind the exchange need not look them up again;
-* `marks`: watermarks inside the batch, `(offset, timestamp)`: the watermark stands before the
+* `watermarks`: watermarks inside the batch, `(offset, timestamp)`: the watermark stands before the
   record at `offset`. They let a punctuated generator emit without cutting batches.
 
 Whoever cuts, chooses, joins or replaces records has a batch do it: it knows what travels with them.
@@ -44,10 +44,10 @@ if TYPE_CHECKING:
 #: The watermark at the end of the input (Flink's Long.MAX_VALUE): no older record will ever come.
 MAX_WATERMARK: Final = 2**63 - 1
 
-Marks = tuple[tuple[int, int], ...]
+Watermarks = tuple[tuple[int, int], ...]
 
 
-class KeyNumbers(NamedTuple):
+class KeyIds(NamedTuple):
     """Numbers that stand for the keys of records.
 
     Attributes:
@@ -58,13 +58,13 @@ class KeyNumbers(NamedTuple):
     given_by: object
     numbers: npt.NDArray[np.int32]
 
-    def take(self, indices: Sequence[int] | npt.NDArray[np.intp]) -> KeyNumbers:
+    def take(self, indices: Sequence[int] | npt.NDArray[np.intp]) -> KeyIds:
         """Those of the records at `indices`."""
         if isinstance(indices, range):
             chosen = self.numbers[indices.start : indices.stop : indices.step]
         else:
             chosen = self.numbers.take(indices)
-        return KeyNumbers(self.given_by, chosen)
+        return KeyIds(self.given_by, chosen)
 
 
 class RecordBatch:
@@ -79,7 +79,7 @@ class RecordBatch:
         "_rows",
         "key_numbers",
         "keys",
-        "marks",
+        "watermarks",
         "private",
         "timestamps",
         "type_info",
@@ -92,8 +92,8 @@ class RecordBatch:
         timestamps: array[int] | None = None,
         keys: list[Any] | None = None,
         type_info: TypeInformation | None = None,
-        marks: Marks = (),
-        key_numbers: KeyNumbers | None = None,
+        watermarks: Watermarks = (),
+        key_numbers: KeyIds | None = None,
         private: bool = False,
     ) -> None:
         self._rows = rows
@@ -103,7 +103,7 @@ class RecordBatch:
         self.keys = keys
         self.key_numbers = key_numbers
         self.type_info = type_info
-        self.marks = marks
+        self.watermarks = watermarks
         #: Whether nobody else refers to these records. (Rows that are made from columns are new.)
         self.private = private or rows is None
 
@@ -172,22 +172,22 @@ class RecordBatch:
         if offset == 0 and length >= self._length:
             return self
         end = offset + length
-        part = self.with_marks().take(range(offset, min(end, self._length)))
-        if not self.marks:
+        part = self.with_watermarks().take(range(offset, min(end, self._length)))
+        if not self.watermarks:
             return part
         last = end >= self._length
-        return part.with_marks(
+        return part.with_watermarks(
             tuple(
                 (place - offset, timestamp_ms)
-                for place, timestamp_ms in self.marks
+                for place, timestamp_ms in self.watermarks
                 if offset <= place and (place < end or last)
             )
         )
 
-    def at_marks(self) -> Iterator[RecordBatch | int]:
-        """The batch in pieces: records without marks, and between them the watermarks."""
-        start, bare = 0, self.with_marks()
-        for offset, timestamp_ms in self.marks:
+    def split_at_watermarks(self) -> Iterator[RecordBatch | int]:
+        """The batch in pieces: records without watermarks, and between them the watermarks."""
+        start, bare = 0, self.with_watermarks()
+        for offset, timestamp_ms in self.watermarks:
             if offset > start:
                 yield bare.slice(start, offset - start)
                 start = offset
@@ -196,10 +196,10 @@ class RecordBatch:
             yield bare.slice(start, self._length - start)
 
     def take(self, indices: Sequence[int] | npt.NDArray[np.intp]) -> RecordBatch:
-        """The records at `indices`, each once, with what belongs to them, and with all marks.
+        """The records at `indices`, each once, with what belongs to them, and with all watermarks.
 
         Args:
-            indices: in any order; ascending if there are marks. A range costs least.
+            indices: in any order; ascending if there are watermarks. A range costs least.
         """
         rows, columns, numbers = self._rows, None, self.key_numbers
         if rows is None:
@@ -213,13 +213,15 @@ class RecordBatch:
             None if self.timestamps is None else _times_at(self.timestamps, indices),
             None if self.keys is None else _at(self.keys, indices),
             self.type_info,
-            tuple([(bisect_left(indices, place), time_ms) for place, time_ms in self.marks]),
+            tuple([(bisect_left(indices, place), time_ms) for place, time_ms in self.watermarks]),
             None if numbers is None else numbers.take(indices),
             self.private,
         )
 
     def filter(self, chosen: Sequence[Any] | npt.NDArray[np.bool_]) -> RecordBatch:
-        """The records for which `chosen` is true, with what belongs to them, and with all marks."""
+        """The records for which `chosen` is true, with what belongs to them, and with all
+        watermarks.
+        """
         if self._rows is None:
             import numpy as np
 
@@ -231,7 +233,7 @@ class RecordBatch:
             None if self.timestamps is None else array("q", compress(self.timestamps, chosen)),
             None if self.keys is None else list(compress(self.keys, chosen)),
             self.type_info,
-            _moved(self.marks, map(bool, chosen)),
+            _moved(self.watermarks, map(bool, chosen)),
             None if numbers is None else numbers.take(list(compress(count(), chosen))),
             self.private,
         )
@@ -254,17 +256,22 @@ class RecordBatch:
             private: see there; None: as these.
             counts: how many records came of each of these; None: one.
         """
-        timestamps, keys, marks, numbers = self.timestamps, self.keys, self.marks, self.key_numbers
+        timestamps, keys, watermarks, numbers = (
+            self.timestamps,
+            self.keys,
+            self.watermarks,
+            self.key_numbers,
+        )
         if counts is not None:
             import numpy as np
 
             keys = numbers = None
-            marks = _moved(marks, counts.tolist()) if marks else marks
+            watermarks = _moved(watermarks, counts.tolist()) if watermarks else watermarks
             if timestamps is not None:
                 repeated = np.repeat(np.frombuffer(timestamps, np.int64), counts)
                 timestamps = array("q", repeated.tobytes())
         private = self.private if private is None else private
-        return RecordBatch(rows, columns, timestamps, keys, type_info, marks, numbers, private)
+        return RecordBatch(rows, columns, timestamps, keys, type_info, watermarks, numbers, private)
 
     def own_records(self, on_columns: bool = False) -> RecordBatch:
         """The same records, but such as nobody else has or can change.
@@ -280,24 +287,30 @@ class RecordBatch:
             return self.with_records(None, self._columns, self.type_info, private=True)
         return self.with_records(own_all(self.rows()), None, self.type_info, private=True)
 
-    def with_timestamps(self, timestamps: array[int] | None, marks: Marks = ()) -> RecordBatch:
-        """The same records with other timestamps (and marks)."""
+    def with_timestamps(
+        self, timestamps: array[int] | None, watermarks: Watermarks = ()
+    ) -> RecordBatch:
+        """The same records with other timestamps (and watermarks)."""
         return RecordBatch(
             self._rows,
             self._columns,
             timestamps,
             self.keys,
             self.type_info,
-            marks,
+            watermarks,
             self.key_numbers,
             self.private,
         )
 
-    def with_marks(self, marks: Marks = ()) -> RecordBatch:
-        """The same records with these marks, or with none."""
-        return self if marks == self.marks else self.with_timestamps(self.timestamps, marks)
+    def with_watermarks(self, watermarks: Watermarks = ()) -> RecordBatch:
+        """The same records with these watermarks, or with none."""
+        return (
+            self
+            if watermarks == self.watermarks
+            else self.with_timestamps(self.timestamps, watermarks)
+        )
 
-    def with_keys(self, keys: list[Any] | None, numbers: KeyNumbers | None = None) -> RecordBatch:
+    def with_keys(self, keys: list[Any] | None, numbers: KeyIds | None = None) -> RecordBatch:
         """The same records with these keys and their numbers, or with none."""
         if keys is self.keys and numbers is self.key_numbers:
             return self
@@ -307,7 +320,7 @@ class RecordBatch:
             self.timestamps,
             keys,
             self.type_info,
-            self.marks,
+            self.watermarks,
             numbers,
             self.private,
         )
@@ -338,11 +351,11 @@ def join(batches: Sequence[RecordBatch]) -> RecordBatch:
         (columns,) = table.combine_chunks().to_batches()
     if first.keys is not None:
         keys = list(chain.from_iterable([batch.keys or () for batch in batches]))
-    marks: list[tuple[int, int]] = []
-    if any(batch.marks for batch in batches):
+    watermarks: list[tuple[int, int]] = []
+    if any(batch.watermarks for batch in batches):
         offset = 0
         for batch in batches:
-            marks.extend((offset + place, time_ms) for place, time_ms in batch.marks)
+            watermarks.extend((offset + place, time_ms) for place, time_ms in batch.watermarks)
             offset += len(batch)
     return RecordBatch(
         rows,
@@ -350,20 +363,20 @@ def join(batches: Sequence[RecordBatch]) -> RecordBatch:
         _joined_timestamps(batches),
         keys,
         first.type_info,
-        tuple(marks),
+        tuple(watermarks),
         _joined_numbers(batches),
         all([batch.private for batch in batches]),
     )
 
 
-def _joined_numbers(batches: Sequence[RecordBatch]) -> KeyNumbers | None:
+def _joined_numbers(batches: Sequence[RecordBatch]) -> KeyIds | None:
     """Their numbers, if all have some of the same index."""
     given = [batch.key_numbers for batch in batches if batch.key_numbers is not None]
     if len(given) < len(batches) or any(one.given_by is not given[0].given_by for one in given):
         return None
     import numpy as np
 
-    return KeyNumbers(given[0].given_by, np.concatenate([one.numbers for one in given]))
+    return KeyIds(given[0].given_by, np.concatenate([one.numbers for one in given]))
 
 
 def _joined_timestamps(batches: Sequence[RecordBatch]) -> array[int] | None:
@@ -404,9 +417,9 @@ def _columns_at(
     return columns.take(pa.array(indices, pa.int64()))
 
 
-def _moved(marks: Marks, counts: Iterable[int]) -> Marks:
-    """Marks where every record became `counts` records."""
-    if not marks:
+def _moved(watermarks: Watermarks, counts: Iterable[int]) -> Watermarks:
+    """Watermarks where every record became `counts` records."""
+    if not watermarks:
         return ()
     before = [0, *accumulate(counts)]
-    return tuple([(before[place], time_ms) for place, time_ms in marks])
+    return tuple([(before[place], time_ms) for place, time_ms in watermarks])

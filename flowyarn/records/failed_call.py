@@ -176,8 +176,8 @@ class FailedCall:
         Raises:
             AssertionError: it still fails, or the program cannot be run; with what was printed.
         """
-        with tempfile.TemporaryDirectory(prefix="flowyarn-call-") as folder:
-            case, result = Path(folder, "call"), Path(folder, "result")
+        with tempfile.TemporaryDirectory(prefix="flowyarn-call-") as directory:
+            case, result = Path(directory, "call"), Path(directory, "result")
             case.write_text(self.text)
             options = [f"--allow={target}" for target in allow]
             options += ["--case", str(case), "--result", str(result), str(program), *arguments]

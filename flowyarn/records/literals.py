@@ -3,7 +3,7 @@
 Numbers, texts, lists, tuples and dicts stand as they are. Any other value is a dict whose first key
 begins with "$" and says what it is: `{"$Decimal": "0.10"}`. An object of a class has its class by
 name and its attributes; it is made again without a call of the class. What has neither, such as an
-open file, is kept as its text only, and comes back as a `Described`.
+open file, is kept as its text only, and comes back as a `OpaqueValue`.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ _DEFAULTS: Final = {made.__name__: made for made in (int, float, str, list, dict
 _BASES: Final = (dict, list, tuple, set, frozenset, str, bytes, int, float)
 
 
-class Described:
+class OpaqueValue:
     """Stands for a value of which only a text was kept."""
 
     def __init__(self, text: str) -> None:
@@ -360,7 +360,7 @@ class _Reader:
                 return _restored_arrow(content, tree["as"])
         if tag != "$text":
             raise ValueError(f"unknown tag {tag!r}")
-        return Described(content)
+        return OpaqueValue(content)
 
     def _row(self, values: list[Any], tree: dict[str, Any]) -> Row:
         row = Row(*map(self.restored, values))

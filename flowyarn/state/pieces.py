@@ -20,7 +20,7 @@ from flowyarn_engine.state.snapshot import Piece, check_header, read_pieces
 _CONTENTS: Final = frozenset(("value", "list", "map", "reducing", "aggregating", "timers", "items"))
 
 
-def check_readable(folder: str, sections: Iterable[StateSection]) -> None:
+def check_readable(directory: str, sections: Iterable[StateSection]) -> None:
     """See that state is there entry by entry, as in all savepoints.
 
     Raises:
@@ -29,12 +29,12 @@ def check_readable(folder: str, sections: Iterable[StateSection]) -> None:
     for section in sections:
         if section.content not in _CONTENTS:
             raise StateError(
-                f"{folder} is a checkpoint with files of {section.content}: they are no tables",
+                f"{directory} is a checkpoint with files of {section.content}: they are no tables",
                 hint="start the job from it and take a savepoint, which has all of its state",
             )
 
 
-def pieces_of(folder: str, sections: Iterable[StateSection]) -> Iterator[Piece]:
+def pieces_of(directory: str, sections: Iterable[StateSection]) -> Iterator[Piece]:
     """The pieces of some sections, one after the other, as they are in the files.
 
     Tasks read theirs by other ways, on which pickles are loaded: whoever looks at a savepoint must
@@ -44,7 +44,7 @@ def pieces_of(folder: str, sections: Iterable[StateSection]) -> Iterator[Piece]:
         FlowyarnError: a file cannot be read, or is damaged.
     """
     for name, own in groupby(sections, attrgetter("file")):
-        path = join(folder, name or METADATA)
+        path = join(directory, name or METADATA)
         try:
             if not name:
                 for section in own:

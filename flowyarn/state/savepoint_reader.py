@@ -29,7 +29,7 @@ class SavepointReader:
     None of the code runs that a savepoint refers to: one from a stranger does no harm.
 
     Attributes:
-        path: its folder.
+        path: its directory.
     """
 
     def __init__(self, path: str, content: CheckpointMetadata) -> None:

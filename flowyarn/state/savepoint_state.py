@@ -47,7 +47,7 @@ class SavepointState:
     """
 
     def __init__(
-        self, folder: str, operator: OperatorMetadata, sections: list[StateSection]
+        self, directory: str, operator: OperatorMetadata, sections: list[StateSection]
     ) -> None:
         self.operator = operator.uid or operator.name
         self.operator_id = operator.id
@@ -55,7 +55,7 @@ class SavepointState:
         self.kind = from_message(sections[0], operator.id).state.distribution
         self.entries = sum(section.entries for section in sections)
         self.column_names = _column_names(sections[0])
-        self._folder = folder
+        self._directory = directory
         self._sections = sections
         self._made: Any = None
 
@@ -68,7 +68,7 @@ class SavepointState:
         Raises:
             StateError: it is of a checkpoint that has a state backend's own files.
         """
-        check_readable(self._folder, self._sections)
+        check_readable(self._directory, self._sections)
 
     @property
     def schema(self) -> pa.Schema:
@@ -170,7 +170,7 @@ class SavepointState:
         names = self.column_names
         gathered: Columns = {name: [] for name in names}
         size = 0
-        for piece in pieces_of(self._folder, self._sections):
+        for piece in pieces_of(self._directory, self._sections):
             for part in _parts(piece):
                 for name, values in zip(names, part, strict=True):
                     gathered[name] += values

@@ -31,7 +31,7 @@ from flowyarn_engine.checkpoint.metadata_pb2 import (
     StateSection,
     SubtaskMetadata,
 )
-from flowyarn_engine.checkpoint.savepoint_directory import SavepointFolder, find_savepoint
+from flowyarn_engine.checkpoint.savepoint_directory import SavepointDirectory, find_savepoint
 from flowyarn_engine.checkpoint.store import COMMITTED
 from flowyarn_engine.keys.groups import MAX_PARALLELISM_DEFAULT_MIN, MAX_PARALLELISM_MAX
 from flowyarn_engine.state.backends import TIMERS
@@ -65,9 +65,9 @@ class SavepointWriter:
     that state.
     """
 
-    def __init__(self, folder: str, content: CheckpointMetadata, max_parallelism: int) -> None:
-        #: The folder of the existing savepoint, or "".
-        self._folder = folder
+    def __init__(self, directory: str, content: CheckpointMetadata, max_parallelism: int) -> None:
+        #: The directory of the existing savepoint, or "".
+        self._directory = directory
         self._content = content
         self._max_parallelism = max_parallelism
         self._new: dict[tuple[str, str, Distribution], NewState] = {}
@@ -99,12 +99,12 @@ class SavepointWriter:
         Raises:
             FlowyarnError: there is none, or it cannot be read.
         """
-        folder, content = find_savepoint(absolute(path))
+        directory, content = find_savepoint(absolute(path))
         subtasks = (subtask for operator in content.operators for subtask in operator.subtasks)
-        check_readable(folder, (section for subtask in subtasks for section in subtask.sections))
+        check_readable(directory, (section for subtask in subtasks for section in subtask.sections))
         content.savepoint = True
         known = [operator.max_parallelism for operator in content.operators]
-        return cls(folder, content, max(known, default=MAX_PARALLELISM_DEFAULT_MIN))
+        return cls(directory, content, max(known, default=MAX_PARALLELISM_DEFAULT_MIN))
 
     # ------------------------------------------------------------------------------------- changes
 
@@ -225,10 +225,10 @@ class SavepointWriter:
         """Write the savepoint.
 
         Args:
-            path: its own folder, which is made; a path, or a URL of HDFS or S3.
+            path: its own directory, which is made; a path, or a URL of HDFS or S3.
 
         Returns:
-            the path, as `flow run -s` takes it from any folder.
+            the path, as `flow run -s` takes it from any directory.
 
         Raises:
             FlowyarnError: there is something already, a table does not fit its state, or it cannot
@@ -239,24 +239,25 @@ class SavepointWriter:
         files = files_of(path)
         if files.names(path):
             raise StateError(
-                f"there is something in {path} already", hint="a savepoint gets a folder of its own"
+                f"there is something in {path} already",
+                hint="a savepoint gets a directory of its own",
             )
         content = CheckpointMetadata()
         content.CopyFrom(self._content)
         content.timestamp_ms = SystemClock().now_ms()
-        folder = SavepointFolder(files, path)
-        folder.make()
+        directory = SavepointDirectory(files, path)
+        directory.make()
         try:
             for operator_id, state, table in tables:
                 [operator] = [one for one in content.operators if one.id == operator_id]
                 operator.subtasks[0].sections.extend(_written(operator, state, table, path))
-            source = files_of(self._folder or path)
+            source = files_of(self._directory or path)
             kept = _files_of(self._content)
-            folder.write(source, self._folder, metadata.write(content), kept)
-            if not self._folder or source.exists(join(self._folder, COMMITTED)):
-                folder.mark_committed()
+            directory.write(source, self._directory, metadata.write(content), kept)
+            if not self._directory or source.exists(join(self._directory, COMMITTED)):
+                directory.mark_committed()
         except BaseException:
-            folder.discard()
+            directory.discard()
             raise
         return path
 
@@ -303,11 +304,11 @@ def _files_of(content: CheckpointMetadata) -> list[str]:
 
 
 def _written(
-    operator: OperatorMetadata, state: NewState, table: Any, folder: str
+    operator: OperatorMetadata, state: NewState, table: Any, directory: str
 ) -> list[StateSection]:
     """Write a state into a file of its own; gives its sections."""
     name = f"{token_hex(16)}.state"
-    path = join(folder, name)
+    path = join(directory, name)
     written: list[Section] = []
     pieces = {operator.id: state.pieces(table, operator.max_parallelism)}
     with writing(path), files_of(path).open_new(path) as file:

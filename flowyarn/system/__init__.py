@@ -1,1 +1,1 @@
-"""What a process gets from its machine and its user: clock, folders, streams, addresses."""
+"""What a process gets from its machine and its user: clock, directories, streams, addresses."""

@@ -11,10 +11,11 @@ from flowyarn.errors import ClusterError
 from flowyarn.system.user import is_safe_place
 
 
-def cache_folder(name: str) -> Path:
-    """A folder below `$XDG_CACHE_HOME` or `~/.cache`; it exists, and only this user can write it.
+def cache_directory(name: str) -> Path:
+    """A directory below `$XDG_CACHE_HOME` or `~/.cache`; it exists, and only this user can write
+    it.
 
-    Where there is no home, or it is another user's (`sudo` may leave HOME as it is), the folder
+    Where there is no home, or it is another user's (`sudo` may leave HOME as it is), the directory
     lies among the temporary files.
 
     Raises:
@@ -25,12 +26,12 @@ def cache_folder(name: str) -> Path:
         base = Path(tempfile.gettempdir(), f"flowyarn-cache-{os.getuid()}")
         if not _make_private(base):
             raise ClusterError(
-                f"the folder {base} belongs to another user, or others can write it",
-                hint="remove it, or set XDG_CACHE_HOME to a folder of your own",
+                f"the directory {base} belongs to another user, or others can write it",
+                hint="remove it, or set XDG_CACHE_HOME to a directory of your own",
             )
-    folder = base / name
-    folder.mkdir(mode=0o700, exist_ok=True)
-    return folder
+    directory = base / name
+    directory.mkdir(mode=0o700, exist_ok=True)
+    return directory
 
 
 def _in_home() -> Path | None:
@@ -42,13 +43,13 @@ def _in_home() -> Path | None:
         return None
 
 
-def _make_private(folder: Path) -> bool:
-    """Make a folder unless it exists; False if anybody else could have put files there."""
-    folder.mkdir(mode=0o700, exist_ok=True)
-    status = folder.lstat()  # not `stat`, which would follow a link of somebody else's
+def _make_private(directory: Path) -> bool:
+    """Make a directory unless it exists; False if anybody else could have put files there."""
+    directory.mkdir(mode=0o700, exist_ok=True)
+    status = directory.lstat()  # not `stat`, which would follow a link of somebody else's
     return (
         stat.S_ISDIR(status.st_mode)
         and status.st_uid == os.getuid()
         and not status.st_mode & 0o022
-        and os.access(folder, os.W_OK)
+        and os.access(directory, os.W_OK)
     )

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from types import FrameType
 
 
-class Standstill:
+class PauseDetector:
     """Notices that this process stood still.
 
     Args:
@@ -74,19 +74,19 @@ class Standstill:
         self._answered.set()
 
 
-_standstill: Standstill | None = None
+_standstill: PauseDetector | None = None
 
 
-def watch(limit_s: float, ask: Callable[[], None], *, is_writer: bool = True) -> Standstill:
+def watch(limit_s: float, ask: Callable[[], None], *, is_writer: bool = True) -> PauseDetector:
     """Have `before_writing` ask from now on; gives who is to hear the answer.
 
     Args:
-        limit_s, ask: see `Standstill`.
+        limit_s, ask: see `PauseDetector`.
         is_writer: this thread, the main one, writes. So it is also checked in the midst of a batch,
             when the process goes on after a stop.
     """
     global _standstill
-    _standstill = Standstill(limit_s, ask)
+    _standstill = PauseDetector(limit_s, ask)
 
     def continued(number: int, frame: FrameType | None) -> None:
         before_writing()

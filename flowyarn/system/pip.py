@@ -15,12 +15,12 @@ CONSTRAINTS_URL: Final = "data:,"
 
 
 def pip_install(python: str, requirements: Path, packages: Path | None, target: Path) -> str | None:
-    """Install what a requirements.txt names into a folder.
+    """Install what a requirements.txt names into a directory.
 
     Args:
         python: the interpreter that will import it.
         requirements: the file; its constraints may stand in it (CONSTRAINTS_URL).
-        packages: a folder of packages, the only ones taken; None for pip's index.
+        packages: a directory of packages, the only ones taken; None for pip's index.
         target: made, or added to.
 
     Returns:
@@ -38,7 +38,7 @@ def pip_install(python: str, requirements: Path, packages: Path | None, target: 
 
 
 def _pip(python: str) -> list[str]:
-    # With -P Python does not run a pip.py in the working folder, where anybody may have put one.
+    # With -P Python does not run a pip.py in the working directory, where anybody may have put one.
     return [python, "-P", "-m", "pip"]
 
 
@@ -58,10 +58,10 @@ def _named(requirements: Path, target: Path) -> list[str]:
 
 
 def _built(python: str, packages: Path, wheels: Path) -> Path:
-    """A folder with the wheels of the source packages.
+    """A directory with the wheels of the source packages.
 
-    What building takes (setuptools, say) is seldom in the folder: it may come from the index. Where
-    it cannot, installing tells what is missing.
+    What building takes (setuptools, say) is seldom in the directory: it may come from the index.
+    Where it cannot, installing tells what is missing.
     """
     sources = [str(path) for path in packages.iterdir() if path.name.endswith(_SOURCES)]
     wheels.mkdir(parents=True, exist_ok=True)

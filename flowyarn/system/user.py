@@ -16,18 +16,18 @@ def user_name() -> str:
         return str(os.getuid())
 
 
-def is_safe_place(folder: Path) -> bool:
-    """Whether nobody but this user and root can exchange what this user has in a folder.
+def is_safe_place(directory: Path) -> bool:
+    """Whether nobody but this user and root can exchange what this user has in a directory.
 
-    Whoever owns a folder above, or may write there, could: between the look at a file's owner and
-    its use. (In /tmp nobody can move what is another's. The user's own group is trusted: where
+    Whoever owns a directory above, or may write there, could: between the look at a file's owner
+    and its use. (In /tmp nobody can move what is another's. The user's own group is trusted: where
     homes are open to it, its members can do anything already.)
 
     Raises:
-        OSError: there is no such folder.
+        OSError: there is no such directory.
     """
-    folder = folder.resolve()
-    for one in (folder, *folder.parents):
+    directory = directory.resolve()
+    for one in (directory, *directory.parents):
         status = one.stat()
         others = stat.S_IWOTH if status.st_gid == os.getgid() else stat.S_IWOTH | stat.S_IWGRP
         if status.st_uid not in (0, os.getuid()):
@@ -37,12 +37,12 @@ def is_safe_place(folder: Path) -> bool:
     return True
 
 
-def is_open_to_all(folder: Path) -> bool:
-    """Whether every user of this machine can exchange what lies in a folder.
+def is_open_to_all(directory: Path) -> bool:
+    """Whether every user of this machine can exchange what lies in a directory.
 
     Raises:
-        OSError: there is no such folder.
+        OSError: there is no such directory.
     """
-    folder = folder.resolve()
-    modes = [one.stat().st_mode for one in (folder, *folder.parents)]
+    directory = directory.resolve()
+    modes = [one.stat().st_mode for one in (directory, *directory.parents)]
     return any(mode & stat.S_IWOTH and not mode & stat.S_ISVTX for mode in modes)

@@ -127,7 +127,7 @@ class HiveCatalog(Catalog):
     Args:
         catalog_name: its name.
         default_database: the database in which names without one are looked up; None: `default`.
-        hive_conf_dir: the folder of `hive-site.xml`; None: HIVE_CONF_DIR, else HADOOP_CONF_DIR.
+        hive_conf_dir: the directory of `hive-site.xml`; None: HIVE_CONF_DIR, else HADOOP_CONF_DIR.
         hadoop_conf_dir: where `hive-site.xml` is looked for next. It has to name the HDFS that
             HADOOP_CONF_DIR does, if any.
         hive_version: not needed: 2.3 to 4.0 are known.

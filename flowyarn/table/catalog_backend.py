@@ -12,7 +12,7 @@ from flowyarn.system.read_only import require_declaration
 from flowyarn.table.table_descriptor import TableDescriptor
 
 
-class OutsideTables(Protocol):
+class CatalogBackend(Protocol):
     """The tables of an external catalog.
 
     Set the class attribute `side_effect_free = True` if the constructor and these three methods
@@ -29,8 +29,8 @@ class OutsideTables(Protocol):
         """A table; None if there is none."""
 
 
-class ChangeableTables(OutsideTables, ABC):
-    """`OutsideTables` that are made and dropped from here, for all who use that system.
+class WritableCatalogBackend(CatalogBackend, ABC):
+    """`CatalogBackend` that are made and dropped from here, for all who use that system.
 
     Attributes:
         connector: that of tables whose rows the system has itself. They have options of their own
@@ -75,18 +75,18 @@ class ChangeableTables(OutsideTables, ABC):
         """
 
 
-#: Types of such catalogs -> what makes `OutsideTables` of the options of CREATE CATALOG.
+#: Types of such catalogs -> what makes `CatalogBackend` of the options of CREATE CATALOG.
 _TYPES: Final = Plugins(
     "flowyarn.catalogs",
     {
-        "hive": "flowyarn.connectors.hive.catalog:HiveTables",
-        "iceberg": "flowyarn.connectors.iceberg.tables:IcebergTables",
-        "jdbc": "flowyarn.connectors.jdbc.catalog:JdbcTables",
+        "hive": "flowyarn.connectors.hive.catalog:HiveCatalogBackend",
+        "iceberg": "flowyarn.connectors.iceberg.tables:IcebergCatalogBackend",
+        "jdbc": "flowyarn.connectors.jdbc.catalog:JdbcCatalogBackend",
     },
 )
 
 
-def open_catalog(name: str, options: Mapping[str, str]) -> OutsideTables:
+def open_catalog(name: str, options: Mapping[str, str]) -> CatalogBackend:
     """The tables of another system.
 
     Raises:
@@ -100,7 +100,7 @@ def open_catalog(name: str, options: Mapping[str, str]) -> OutsideTables:
             hint=f"WITH ('type' = 'generic_in_memory'), or {', '.join(_TYPES.names())}",
         )
     require_declaration(make, "catalog type", str(catalog_type))
-    tables: OutsideTables = make(options)
-    if isinstance(tables, ChangeableTables):
+    tables: CatalogBackend = make(options)
+    if isinstance(tables, WritableCatalogBackend):
         tables.called(name)
     return tables

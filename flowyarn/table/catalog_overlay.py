@@ -9,14 +9,14 @@ from flowyarn.errors import SqlError
 from flowyarn.system.read_only import EVERYTHING, is_allowed
 from flowyarn.system.standard_streams import say
 from flowyarn.system.text import printable
-from flowyarn.table.catalog_backend import ChangeableTables, OutsideTables, open_catalog
+from flowyarn.table.catalog_backend import CatalogBackend, WritableCatalogBackend, open_catalog
 from flowyarn.table.table_descriptor import PendingChange, TableDescriptor
 
 #: The open catalogs by name and options, so that all sessions of a program see the same changes.
-_catalogs: dict[tuple[str, frozenset[tuple[str, str]]], OutsideTables] = {}
+_catalogs: dict[tuple[str, frozenset[tuple[str, str]]], CatalogBackend] = {}
 
 
-def open_read_only(name: str, options: Mapping[str, str]) -> OutsideTables:
+def open_read_only(name: str, options: Mapping[str, str]) -> CatalogBackend:
     """Open an external catalog so that no change reaches it.
 
     Raises:
@@ -26,7 +26,7 @@ def open_read_only(name: str, options: Mapping[str, str]) -> OutsideTables:
     key = name, frozenset(options.items())
     if key not in _catalogs:
         catalog = open_catalog(name, options)
-        if isinstance(catalog, ChangeableTables):
+        if isinstance(catalog, WritableCatalogBackend):
             _catalogs[key] = CatalogOverlay(name, catalog)
         else:
             _catalogs[key] = _CatalogView(catalog)
@@ -38,7 +38,7 @@ class _CatalogView:
 
     side_effect_free = True
 
-    def __init__(self, catalog: OutsideTables) -> None:
+    def __init__(self, catalog: CatalogBackend) -> None:
         self._catalog = catalog
 
     def databases(self) -> list[str]:
@@ -51,12 +51,12 @@ class _CatalogView:
         return self._catalog.table(database, name)
 
 
-class CatalogOverlay(ChangeableTables):
+class CatalogOverlay(WritableCatalogBackend):
     """A catalog as it would be after the program's DDL statements."""
 
     side_effect_free = True
 
-    def __init__(self, name: str, catalog: ChangeableTables) -> None:
+    def __init__(self, name: str, catalog: WritableCatalogBackend) -> None:
         self.connector = catalog.connector
         self._name = name
         self._catalog = catalog

@@ -31,11 +31,11 @@ class CatalogStore:
         self._configuration = configuration or Configuration()
 
     @property
-    def _folder(self) -> str | None:
+    def _directory(self) -> str | None:
         """Where the files are; None: nothing is kept.
 
         Raises:
-            ConfigurationError: there is no such folder, or it is not said.
+            ConfigurationError: there is no such directory, or it is not said.
         """
         if self._configuration.get(options.TABLE_CATALOG_STORE) != "file":
             return None
@@ -44,20 +44,23 @@ class CatalogStore:
             raise ConfigurationError(
                 f"{options.TABLE_CATALOG_STORE.key} = file needs {options.TABLE_CATALOG_PATH.key}"
             )
-        if not fs.is_folder(path):
+        if not fs.is_directory(path):
             raise ConfigurationError(
-                f"{options.TABLE_CATALOG_PATH.key}: there is no folder {path}", hint="make it first"
+                f"{options.TABLE_CATALOG_PATH.key}: there is no directory {path}",
+                hint="make it first",
             )
         return path
 
     def names(self) -> list[str]:
         """The catalogs that are kept."""
-        folder = self._folder
-        if folder is None:
+        directory = self._directory
+        if directory is None:
             return []
-        names = {file.removesuffix(_ENDING) for file in fs.names(folder) if file.endswith(_ENDING)}
-        names.update(name for directory, name in _overlay if directory == folder)
-        return sorted([name for name in names if _overlay.get((folder, name), {}) is not None])
+        names = {
+            file.removesuffix(_ENDING) for file in fs.names(directory) if file.endswith(_ENDING)
+        }
+        names.update(name for parent, name in _overlay if parent == directory)
+        return sorted([name for name in names if _overlay.get((directory, name), {}) is not None])
 
     def find(self, name: str) -> dict[str, str] | None:
         """The options of a catalog; None if it is not kept.
@@ -65,14 +68,14 @@ class CatalogStore:
         Raises:
             ConfigurationError: its file cannot be understood.
         """
-        folder = self._folder
-        if folder is None or name not in self.names():
+        directory = self._directory
+        if directory is None or name not in self.names():
             return None
-        if (folder, name) in _overlay:
-            return _overlay[folder, name]
+        if (directory, name) in _overlay:
+            return _overlay[directory, name]
         import yaml
 
-        path = fs.join(folder, name + _ENDING)
+        path = fs.join(directory, name + _ENDING)
         with fs.open_input(path) as file, fs.reading(path):
             text = file.read()
         try:
@@ -89,12 +92,12 @@ class CatalogStore:
         Raises:
             ConfigurationError: If the name is not a valid file name.
         """
-        folder = self._folder
-        if folder is None:
+        directory = self._directory
+        if directory is None:
             return
-        path = _path(folder, name)
+        path = _path(directory, name)
         if is_read_only():
-            _overlay[folder, name] = dict(catalog)
+            _overlay[directory, name] = dict(catalog)
             return
         import yaml
 
@@ -104,24 +107,24 @@ class CatalogStore:
 
     def check_name(self, name: str) -> None:
         """Raise `ConfigurationError` if a catalog of this name could not be stored."""
-        if (folder := self._folder) is not None:
-            _path(folder, name)
+        if (directory := self._directory) is not None:
+            _path(directory, name)
 
     def forget(self, name: str) -> None:
         """Remove a catalog from the store."""
-        folder = self._folder
-        if folder is None or name not in self.names():
+        directory = self._directory
+        if directory is None or name not in self.names():
             return
         if is_read_only():
-            _overlay[folder, name] = None
+            _overlay[directory, name] = None
         else:
-            fs.remove(_path(folder, name))
+            fs.remove(_path(directory, name))
 
 
-def _path(folder: str, name: str) -> str:
+def _path(directory: str, name: str) -> str:
     if re.search(r"[/\\%*?\[\x00-\x1f]|::", name):
         raise ConfigurationError(
             f"cannot store a catalog named {name!r}: the name is used as a file name",
             hint="choose a name without control characters, `::` or any of / \\ % * ? [",
         )
-    return fs.join(folder, name + _ENDING)
+    return fs.join(directory, name + _ENDING)

@@ -36,10 +36,11 @@ class WriteMode:
 
 
 class CsvTableSource(TableSource):
-    """Lines of a file, or of the files in a folder. Columns behind the declared ones are left out.
+    """Lines of a file, or of the files in a directory. Columns behind the declared ones are left
+    out.
 
     Args:
-        source_path: the file or folder.
+        source_path: the file or directory.
         field_names: of the columns.
         field_types: of the columns.
         field_delim: one character; None: a comma.
@@ -78,12 +79,12 @@ class CsvTableSource(TableSource):
 
 
 class CsvTableSink(TableSink):
-    """Rows as lines, without quotes: the file `path`, or the files `1` to `n` in such a folder.
+    """Rows as lines, without quotes: the file `path`, or the files `1` to `n` in such a directory.
 
     Args:
         field_names: of the columns.
         field_types: of the columns.
-        path: the file or folder.
+        path: the file or directory.
         field_delimiter: between columns.
         num_files: -1: one for each subtask that gives rows.
         write_mode: of `WriteMode`; None: nothing is overwritten.

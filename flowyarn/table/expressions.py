@@ -80,7 +80,7 @@ def with_all_columns() -> Expression:
 
 
 #: Functions that stand for several columns in `select` and `group_by`.
-COLUMN_FUNCTIONS: Final = ("$WITH_COLUMNS", "$WITHOUT_COLUMNS")
+VECTORIZATION: Final = ("$WITH_COLUMNS", "$WITHOUT_COLUMNS")
 
 
 def range_(start: str | int, end: str | int) -> Expression:

@@ -18,13 +18,13 @@ from flowyarn.table.expressions import col
 from flowyarn.table.functions.type_inference import type_of_values
 from flowyarn.table.plan.relations import StreamScan
 from flowyarn.table.runtime.evaluation.calculation import time_zone
-from flowyarn.table.session.session import Session
+from flowyarn.table.session.session import TableSession
 from flowyarn.table.sql.nodes import Call, Query, Values
 from flowyarn.table.table import Table
 
 
 def table_of(
-    session: Session, elements: Iterable[Any], schema: DataType | Sequence[str] | None
+    session: TableSession, elements: Iterable[Any], schema: DataType | Sequence[str] | None
 ) -> Table:
     """Rows as a table; see `TableEnvironment.from_elements`."""
     given = list(elements)
@@ -74,7 +74,7 @@ def _with_local_times(
     return given
 
 
-def _computed(session: Session, rows: Sequence[Expression], schema: Any) -> Table:
+def _computed(session: TableSession, rows: Sequence[Expression], schema: Any) -> Table:
     """Rows that are computed: `row(1, col(...))`."""
     nodes = [row.node for row in rows]
     values = Values(

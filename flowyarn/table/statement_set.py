@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from flowyarn.errors import SqlError
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.session.insert_binder import InsertBinder
-from flowyarn.table.session.session import Session
+from flowyarn.table.session.session import TableSession
 from flowyarn.table.session.sink_planning import Insertion, write
 from flowyarn.table.sql.nodes import Insert, Node
 from flowyarn.table.sql.statements import parse_statement
@@ -24,7 +24,7 @@ __all__ = ["StatementSet"]
 class StatementSet:
     """Collects what is written to tables; `execute` starts one job for all."""
 
-    def __init__(self, session: Session, insertions: list[Insertion] | None = None) -> None:
+    def __init__(self, session: TableSession, insertions: list[Insertion] | None = None) -> None:
         self._session = session
         self._insertions = [] if insertions is None else insertions
 

@@ -11,7 +11,7 @@ from flowyarn.errors import ProgramError
 from flowyarn.records.data_types import RowType
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.expression import Expression, Queried, named_functions
-from flowyarn.table.expressions import COLUMN_FUNCTIONS, chosen_columns, col
+from flowyarn.table.expressions import VECTORIZATION, chosen_columns, col
 from flowyarn.table.functions.aggregates import AGGREGATES
 from flowyarn.table.grouped_tables import (
     AggregatedTable,
@@ -22,7 +22,7 @@ from flowyarn.table.grouped_tables import (
 )
 from flowyarn.table.plan.relations import Relation
 from flowyarn.table.resolved_schema import ResolvedSchema
-from flowyarn.table.session.session import Session
+from flowyarn.table.session.session import TableSession
 from flowyarn.table.sql.nodes import (
     Alias,
     BoundTable,
@@ -65,7 +65,7 @@ _OF_WINDOW: Final = re.compile("(TUMBLE|HOP|SESSION)_(START|END|ROWTIME|PROCTIME
 class Table(Queried):
     """Rows with named columns: a query that runs when its result is asked for."""
 
-    def __init__(self, session: Session, relation: Relation) -> None:
+    def __init__(self, session: TableSession, relation: Relation) -> None:
         self._session = session
         self._relation = relation
 
@@ -95,7 +95,7 @@ class Table(Queried):
         found = []
         for one in as_expressions(fields):
             node = one.node
-            if isinstance(node, Call) and node.name in COLUMN_FUNCTIONS:
+            if isinstance(node, Call) and node.name in VECTORIZATION:
                 names = chosen_columns(self._relation.names, node)
                 found += [col(name) for name in names]
             elif isinstance(node, Star):

@@ -23,8 +23,8 @@ from flowyarn.table.from_elements import table_of
 from flowyarn.table.functions.registry import built_ins
 from flowyarn.table.schema import Schema
 from flowyarn.table.session.catalogs import View
-from flowyarn.table.session.executor import Statements
-from flowyarn.table.session.session import Session
+from flowyarn.table.session.executor import StatementExecutor
+from flowyarn.table.session.session import TableSession
 from flowyarn.table.session.stream_tables import (
     changes_of,
     mapped,
@@ -60,7 +60,7 @@ class TableEnvironment:
 
     def __init__(self, env: StreamExecutionEnvironment) -> None:
         self._env = env
-        self._session = Session(env)
+        self._session = TableSession(env)
         self._catalogs = self._session.catalogs
         self._config = self._session.config
 
@@ -103,7 +103,7 @@ class TableEnvironment:
         Raises:
             SqlError: it is wrong; names line and column.
         """
-        return Statements(self).execute(stmt)
+        return StatementExecutor(self).execute(stmt)
 
     def sql_query(self, query: str) -> Table:
         """The table that a query means. It runs when its result is asked for."""
@@ -111,7 +111,7 @@ class TableEnvironment:
 
     def explain_sql(self, stmt: str, *extra_details: ExplainDetail) -> str:
         """How a statement would be carried out."""
-        return Statements(self).explain(stmt, extra_details)
+        return StatementExecutor(self).explain(stmt, extra_details)
 
     def create_statement_set(self) -> StatementSet:
         """Collect several INSERTs for one job."""

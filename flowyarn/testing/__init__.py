@@ -3,8 +3,8 @@
 from flowyarn.testing import OperatorHarness
 
 with OperatorHarness.keyed_process(MyFunction(), key=lambda r: r[0]) as harness:
-    harness.one(("a", 1), timestamp=1000)
-    harness.watermark(5000)
+    harness.process_element(("a", 1), timestamp=1000)
+    harness.process_watermark(5000)
     assert harness.records == [...]
 
 Whole programs are tested embedded: `execute_and_collect`, or a `CollectSink` at each end. Sources

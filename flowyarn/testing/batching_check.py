@@ -31,7 +31,7 @@ from flowyarn_engine.state.snapshot import write_snapshot
 RESCALED_SHARE: Final = 0.25
 
 #: How many batches are given to functions record by record, as where a call may take long.
-SINGLY_SHARE: Final = 0.25
+SINGLE_RECORD_SHARE: Final = 0.25
 
 
 @dataclass
@@ -68,7 +68,7 @@ def check_operator(
     seed: int = 0,
     *,
     input_types: Sequence[TypeInformation | None] = (),
-    marks: bool = True,
+    watermarks: bool = True,
     end: bool = True,
     side_outputs: Sequence[str] = (),
     checkpoints: bool = True,
@@ -82,7 +82,7 @@ def check_operator(
         seed: of the random cuts.
         input_types: where given, records of that input have a type, and come as columns now and
             then.
-        marks: put watermarks into batches (only for operators with one input).
+        watermarks: put watermarks into batches (only for operators with one input).
         end: end the inputs at the end of the script.
         side_outputs: tags to compare too.
         checkpoints: take snapshots and restore from them now and then; BATCH mode has none.
@@ -95,13 +95,13 @@ def check_operator(
         for step in script.steps:
             _play(harness, [step], None, input_types)
         if end:
-            harness.end()
+            harness.end_input()
         expected = _coalesced(harness.emitted)
         expected_sides = {tag: _coalesced(harness.side_emitted(tag)) for tag in side_outputs}
     rng = random.Random(seed)
     refuse = rng.random() < 0.5
     with make(room=lambda: not (refuse and rng.random() < 0.3)) as harness:
-        groups = _cut(script.steps, rng, marks)
+        groups = _cut(script.steps, rng, watermarks)
         if checkpoints and not harness.batch:
             _play_with_failures(
                 harness, groups, lambda group: _play(harness, group, rng, input_types), rng
@@ -110,7 +110,7 @@ def check_operator(
             for group in groups:
                 _play(harness, group, rng, input_types)
         if end:
-            harness.end()
+            harness.end_input()
         actual = _coalesced(harness.emitted)
         assert compare(actual) == compare(expected), f"seed {seed}: {actual} != {expected}"
         for tag, emitted in expected_sides.items():
@@ -138,7 +138,7 @@ def _play_rescaled(
 ) -> Subtasks:
     """Play a script with several subtasks, now and then with more or fewer after a checkpoint."""
     subtasks = Subtasks(template, rng.randint(1, 3))
-    for group in _cut(script.steps, rng, marks=False):
+    for group in _cut(script.steps, rng, watermarks=False):
         for index, subtask in enumerate(subtasks.running):
             own = [
                 step
@@ -151,7 +151,7 @@ def _play_rescaled(
             subtasks.rescale(rng.randint(1, 3))
     for subtask in subtasks.running:
         if end:
-            subtask.end()
+            subtask.end_input()
         subtask.chain.close()
     return subtasks
 
@@ -174,7 +174,7 @@ class _Checkpoint:
         self.time_ms = harness.clock.now_ms()
         self._harness = harness
         self._file = io.BytesIO()
-        pieces = harness.cut()
+        pieces = harness.start_snapshot()
         self._position = harness.position()
         self._writing = write_snapshot(self._file, pieces)
 
@@ -184,7 +184,7 @@ class _Checkpoint:
 
     def fail(self) -> int:
         """Everything after the barrier is lost; the step to go on with."""
-        self._harness.take_over(read_snapshot(self._file), self._position)
+        self._harness.restore(read_snapshot(self._file), self._position)
         return self.step
 
 
@@ -208,9 +208,9 @@ def _play_with_failures(
 
 
 def _cut(
-    steps: list[tuple[str, Any, int | None, int]], rng: random.Random, marks: bool
+    steps: list[tuple[str, Any, int | None, int]], rng: random.Random, watermarks: bool
 ) -> list[list[tuple[str, Any, int | None, int]]]:
-    """Steps in groups: each a batch of one input, with watermarks inside if `marks`."""
+    """Steps in groups: each a batch of one input, with watermarks inside if `watermarks`."""
     groups: list[list[tuple[str, Any, int | None, int]]] = []
     for step in steps:
         last = groups[-1] if groups else None
@@ -218,7 +218,7 @@ def _cut(
             last is not None
             and step[0] != "time"
             and last[0][0] == "record"
-            and (step[0] == "record" or marks)
+            and (step[0] == "record" or watermarks)
             and (step[0] == "watermark" or step[3] == last[0][3])
             and rng.random() < 0.8
         )
@@ -237,13 +237,13 @@ def _play(
 ) -> None:
     kind, value, _, input_index = group[0]
     if rng is not None:
-        harness.chain.singly = rng.random() < SINGLY_SHARE
+        harness.chain.single_record_mode = rng.random() < SINGLE_RECORD_SHARE
     if kind == "watermark":
-        harness.watermark(value)
+        harness.process_watermark(value)
     elif kind == "time":
         harness.advance_time(value)
     else:
-        harness.feed_batch(_batch(group, rng, input_types, input_index), input_index)
+        harness.process_batch(_batch(group, rng, input_types, input_index), input_index)
 
 
 def _batch(
@@ -254,13 +254,13 @@ def _batch(
 ) -> RecordBatch:
     rows = [value for kind, value, _, _ in group if kind == "record"]
     stamps = [stamp for kind, _, stamp, _ in group if kind == "record"]
-    marks: list[tuple[int, int]] = []
+    watermarks: list[tuple[int, int]] = []
     offset = 0
     for kind, value, _, _ in group:
         if kind == "record":
             offset += 1
         else:
-            marks.append((offset, value))
+            watermarks.append((offset, value))
     timestamps = None
     if any(stamp is not None for stamp in stamps):
         timestamps = array("q", [NO_TIMESTAMP if stamp is None else stamp for stamp in stamps])
@@ -269,5 +269,7 @@ def _batch(
         from flowyarn.records.arrow import columns_from_rows
 
         columns = columns_from_rows(rows, type_info)
-        return RecordBatch(None, columns, timestamps, type_info=type_info, marks=tuple(marks))
-    return RecordBatch(rows, None, timestamps, type_info=type_info, marks=tuple(marks))
+        return RecordBatch(
+            None, columns, timestamps, type_info=type_info, watermarks=tuple(watermarks)
+        )
+    return RecordBatch(rows, None, timestamps, type_info=type_info, watermarks=tuple(watermarks))

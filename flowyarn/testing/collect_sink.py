@@ -31,8 +31,8 @@ class CollectSink(Sink):
     only_reads = True
 
     def __init__(self) -> None:
-        self._folder = tempfile.mkdtemp(prefix="flowyarn-collect-")
-        weakref.finalize(self, shutil.rmtree, self._folder, ignore_errors=True)
+        self._directory = tempfile.mkdtemp(prefix="flowyarn-collect-")
+        weakref.finalize(self, shutil.rmtree, self._directory, ignore_errors=True)
 
     @property
     def records(self) -> list[Any]:
@@ -45,11 +45,11 @@ class CollectSink(Sink):
 
     def clear(self) -> None:
         """Forget the records so far."""
-        for file in Path(self._folder).iterdir():
+        for file in Path(self._directory).iterdir():
             file.unlink()
 
     def _read(self) -> Iterator[tuple[Any, TypeInformation | None]]:
-        for path in sorted(Path(self._folder).iterdir(), key=lambda one: int(one.name)):
+        for path in sorted(Path(self._directory).iterdir(), key=lambda one: int(one.name)):
             with open(path, "rb") as file:
                 while True:
                     try:
@@ -63,7 +63,7 @@ class CollectSink(Sink):
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
         """Goes on where the restored checkpoint was, or writes the subtask's file anew."""
-        path = Path(self._folder, str(context.subtask_index))
+        path = Path(self._directory, str(context.subtask_index))
         lengths = dict(recovered)
         return _Writer(path, lengths.get(path.name, 0), context.input_type)
 

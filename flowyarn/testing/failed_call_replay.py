@@ -24,7 +24,7 @@ from flowyarn_engine.functions.callables import callables_in
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 from flowyarn_engine.operators.functions.function_operator import method_of
 from flowyarn_engine.operators.operator import Operator
-from flowyarn_engine.state.key_state import StateOfKey, put_state, state_of_key
+from flowyarn_engine.state.key_state import KeyState, put_state, state_of_key
 from flowyarn_engine.state.pickling import find_class_of_data
 from flowyarn_engine.taskmanager.failures.capture import parts_of
 
@@ -36,7 +36,7 @@ def call_again(
     files: Mapping[str, str] = {},
     *,
     may_import: bool = False,
-) -> CallAgain:
+) -> FailedCallReplay:
     """The function in a job's step, ready to be called with the same.
 
     Args:
@@ -78,10 +78,10 @@ def call_again(
         subtask_index=said.get("subtask", 0),
         parallelism=max(1, said.get("subtask", 0) + 1),
     )
-    return CallAgain(said, harness, keys_behind, may_import)
+    return FailedCallReplay(said, harness, keys_behind, may_import)
 
 
-class CallAgain:
+class FailedCallReplay:
     """The function of a failed call, in an operator of its own that has the same state.
 
     Use it as a context: that opens and closes the user's functions.
@@ -102,14 +102,14 @@ class CallAgain:
         (self._operator,) = harness.chain.operators.values()
         self._more = more
 
-    def __enter__(self) -> CallAgain:
+    def __enter__(self) -> FailedCallReplay:
         said, operator = self._said, self._operator
         self._key = self._restored(said["key"]) if "key" in said else None
         self._window = self._restored(said.get("window"))
         if "key" in said:
             backend = _backend(operator)
             states = [
-                StateOfKey(name, content, self._restored(value), of_window)
+                KeyState(name, content, self._restored(value), of_window)
                 for name, content, of_window, value in said["state"]
             ]
             put_state(backend, self._key, self._window, states)

@@ -32,7 +32,7 @@ from flowyarn.datastream.transformations import OperatorTransformation
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn.system import cloudpickle_io
 from flowyarn.system.clock import Clock, ManualClock
-from flowyarn.testing.output import CollectingOutput, Emitted, Witness
+from flowyarn.testing.output import CollectingOutput, Emitted, MutationDetector
 from flowyarn_engine.functions.properties import facts_of
 from flowyarn_engine.graph.job_graph_pb2 import JobVertex, OperatorDescriptor
 from flowyarn_engine.operators.chain import Chain
@@ -108,8 +108,8 @@ class _Context:
     def cached_file(self, name: str) -> str:
         return self._harness.cached_files[name]
 
-    def put_aside(self, operator: Any, checkpoint_id: int, error: Exception) -> bool:
-        self._harness.put_aside.append(error)
+    def dead_letter(self, operator: Any, checkpoint_id: int, error: Exception) -> bool:
+        self._harness.dead_letter.append(error)
         return True
 
     def flush_dead_letters(self) -> None:
@@ -144,8 +144,8 @@ class OperatorHarness:
         clock: move it with `advance_time`.
         emitted: everything that the main output got, in order.
         warnings: what the user would be warned of.
-        put_aside: the errors of functions for which a record was put aside, where the option
-            `task.failed-records.put-aside` lets it.
+        dead_letter: the errors of functions for which a record was put aside, where the option
+            `task.dead-letter.max-records` lets it.
         default_configuration: options of all harnesses, unless they are given others:
             `{"state.backend.type": "rocksdb"}` runs tests on the other state backend.
     """
@@ -180,7 +180,7 @@ class OperatorHarness:
         self.timers: dict[str, set[int]] = {}
         self.events: list[tuple[str, bytes]] = []
         self.warnings: list[str] = []
-        self.put_aside: list[Exception] = []
+        self.dead_letter: list[Exception] = []
         self.task = TaskInfo(
             job_id="0" * 32,
             job_name="test",
@@ -194,7 +194,7 @@ class OperatorHarness:
             checkpointed=checkpointed,
         )
         self._promised = Configuration(self.configuration).get(options.OBJECT_REUSE)
-        self._fed = Witness()
+        self._fed = MutationDetector()
         self.output = CollectingOutput(room)
         self._sides = {tag: CollectingOutput() for tag in side_outputs}
         self._recipe = (
@@ -328,7 +328,7 @@ class OperatorHarness:
         self.chain.open()
         self._opened = True
         if watermark_ms is not None:
-            self.watermark(watermark_ms)
+            self.process_watermark(watermark_ms)
         return self
 
     def __enter__(self) -> Self:
@@ -340,25 +340,27 @@ class OperatorHarness:
             self._fed.check("given to a function, against the promise of pipeline.object-reuse")
             self.output.check_unchanged()
 
-    def feed(
+    def process_elements(
         self, *records: Any, timestamps: Sequence[int | None] | None = None, input: int = 0
     ) -> None:
         """Process some records of one input as one batch."""
         stamps = None
         if timestamps is not None:
             stamps = array("q", [NO_TIMESTAMP if t is None else t for t in timestamps])
-        self.feed_batch(RecordBatch.from_rows(list(records), stamps), input)
+        self.process_batch(RecordBatch.from_rows(list(records), stamps), input)
 
-    def one(self, record: Any, timestamp: int | None = None, input: int = 0) -> None:
+    def process_element(self, record: Any, timestamp: int | None = None, input: int = 0) -> None:
         """Process one record."""
-        self.feed(record, timestamps=None if timestamp is None else [timestamp], input=input)
+        self.process_elements(
+            record, timestamps=None if timestamp is None else [timestamp], input=input
+        )
 
-    def feed_batch(self, batch: RecordBatch, input: int = 0) -> None:
+    def process_batch(self, batch: RecordBatch, input: int = 0) -> None:
         """Process a batch; with `pipeline.object-reuse` record by record.
 
         So it is seen what each looks like when it is given and when it is emitted.
         """
-        if self._promised and batch.has_rows and not batch.marks:
+        if self._promised and batch.has_rows and not batch.watermarks:
             self._fed.remember(batch.rows())
             for index in range(len(batch)):
                 self._feed_piece(batch.slice(index, 1), input)
@@ -367,24 +369,24 @@ class OperatorHarness:
 
     def _feed_piece(self, batch: RecordBatch, input: int) -> None:
         self._wait_for_room()
-        if batch.marks:
-            self._watermark = max(self._watermark, batch.marks[-1][1])
+        if batch.watermarks:
+            self._watermark = max(self._watermark, batch.watermarks[-1][1])
         self.chain.process_batch(batch, input)
-        self.settle()
+        self.drain()
 
     def _wait_for_room(self) -> None:
         """Feed no full operator, as a task would not, if it has room by itself after a while."""
-        self.settle()
+        self.drain()
         while self._waits_for_mail(full=True):
             self.mailbox.wait()
             self.run_mail()
 
-    def watermark(self, timestamp_ms: int) -> None:
+    def process_watermark(self, timestamp_ms: int) -> None:
         """Event time reached `timestamp_ms` on all inputs."""
         self._wait_for_room()
         self._watermark = max(self._watermark, timestamp_ms)
         self.chain.process_watermark(timestamp_ms)
-        self.settle()
+        self.drain()
 
     def status(self, idle: bool) -> None:
         """All inputs became idle, or one active again."""
@@ -404,9 +406,9 @@ class OperatorHarness:
             self.timers[operator].discard(when_ms)
             if when_ms > self.clock.now_ms():
                 self.clock.advance(when_ms - self.clock.now_ms())
-            self.settle()
+            self.drain()
             self.chain.advance_processing_time(operator, self.clock.now_ms())
-            self.settle()
+            self.drain()
         self.clock.advance(end_ms - self.clock.now_ms())
 
     def run_mail(self) -> int:
@@ -415,10 +417,10 @@ class OperatorHarness:
         while self.mailbox.mail:
             self.mailbox.mail.popleft()()
             ran += 1
-        self.settle()
+        self.drain()
         return ran
 
-    def settle(self) -> None:
+    def drain(self) -> None:
         """Let suspended work go on until there is none, waiting for mail where it must."""
         while self.chain.suspended:
             if self.chain.available():
@@ -435,29 +437,29 @@ class OperatorHarness:
             for one in self.chain.operators.values()
         )
 
-    def end(self) -> None:
+    def end_input(self) -> None:
         """End all inputs: MAX_WATERMARK, end of input, finish."""
-        self.watermark(MAX_WATERMARK)
+        self.process_watermark(MAX_WATERMARK)
         inputs = max(1, len(self._recipe[1]))
         for index in range(inputs):
             self.chain.end_input(index)
-            self.settle()
+            self.drain()
         while not self.chain.finish():
-            self.settle()
+            self.drain()
 
     def snapshot(self) -> Snapshot:
         """Take a checkpoint now, write it and read it again."""
         file = io.BytesIO()
-        for _ in write_snapshot(file, self.cut()):
+        for _ in write_snapshot(file, self.start_snapshot()):
             pass
         return read_snapshot(file)
 
-    def cut(self) -> dict[str, Iterator[Piece]]:
+    def start_snapshot(self) -> dict[str, Iterator[Piece]]:
         """Take a checkpoint now; operator id -> its state, which is written as it is iterated."""
         self.checkpoint_id += 1
         request = CheckpointRequest(self.checkpoint_id, self.clock.now_ms())
         while not self.chain.prepare_barrier(request):
-            self.settle()
+            self.drain()
         return self.chain.snapshot(request)
 
     def notify_complete(self) -> None:
@@ -465,10 +467,10 @@ class OperatorHarness:
         self.chain.notify_checkpoint(self.checkpoint_id, True)
 
     def position(self) -> tuple[int, list[int]]:
-        """How far event time and outputs have come: for `take_over`."""
+        """How far event time and outputs have come: for `restore`."""
         return self._watermark, [len(one.emitted) for one in (self.output, *self._sides.values())]
 
-    def take_over(self, restored: Snapshot, position: tuple[int, list[int]] | None = None) -> None:
+    def restore(self, restored: Snapshot, position: tuple[int, list[int]] | None = None) -> None:
         """Drop the operators and go on with new ones from a snapshot, as after a failure.
 
         What was emitted stays, but for what came after `position`. The last watermark comes again,

@@ -29,7 +29,7 @@ class Emitted(NamedTuple):
     timestamp: int | None = None
 
 
-class Witness:
+class MutationDetector:
     """Knows what records looked like."""
 
     def __init__(self) -> None:
@@ -70,11 +70,11 @@ class CollectingOutput:
         self.emitted: list[Emitted] = []
         self._room = room
         self._watermark = NO_TIMESTAMP
-        self._shipped = Witness()
+        self._shipped = MutationDetector()
 
     def emit(self, batch: RecordBatch) -> None:
         """Keep records."""
-        assert not batch.marks, "marks do not leave a chain"
+        assert not batch.watermarks, "marks do not leave a chain"
         stamps = batch.timestamps
         if stamps is not None:
             assert len(stamps) == len(batch), "timestamps are parallel to the records"

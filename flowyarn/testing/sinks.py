@@ -54,9 +54,10 @@ def check_sink(
 
         @pytest.mark.parametrize("seed", range(8))
         def test_nothing_is_lost(seed, tmp_path):
-            folder = str(tmp_path)
-            sink = FileSink.for_row_format(folder, Encoder.simple_string_encoder()).build()
-            check_sink(sink, range(100), lambda: numbers_in(folder), seed, guarantee=EXACTLY_ONCE)
+            directory = str(tmp_path)
+            sink = FileSink.for_row_format(directory, Encoder.simple_string_encoder()).build()
+            check_sink(sink, range(100), lambda: numbers_in(directory), seed,
+            guarantee=EXACTLY_ONCE)
 
     Args:
         sink: what writes; it is pickled, as for a cluster.
@@ -188,9 +189,9 @@ class SinkRun:
                 self._start()
                 for zombie in zombies if self._sink.two_phase else ():
                     if not zombie.chain._nodes[0].closed:
-                        zombie.feed(self._records[0])
+                        zombie.process_elements(self._records[0])
         for writer in self._writers:
-            writer.end()
+            writer.end_input()
         while self._last is None or self._last.position < len(self._records) or self._last.states:
             self._checkpoint()
         if self._coordinator is not None:
@@ -257,7 +258,7 @@ class SinkRun:
             if self._key is not None:
                 group = key_group(self._key(record), KEY_GROUPS)
                 index = subtask_for_key_group(group, KEY_GROUPS, self._parallelism)
-            self._writers[index].feed(record)
+            self._writers[index].process_elements(record)
             self._position += 1
         for writer in self._writers:
             writer.advance_time(self._rng.choice((0, 40, 2_000)))

@@ -30,7 +30,7 @@ TROUBLED_STEPS: Final = 400
 MORE_STEPS: Final = 100
 PARALLELISM_MAX: Final = 3
 #: How long a source may give no record before the test says that it has lost the rest (s).
-PATIENCE_S: Final = 30.0
+RETRY_TIMEOUT_S: Final = 30.0
 #: How long one wait for a reader's own thread takes (s).
 _WAIT_S: Final = 0.002
 
@@ -207,10 +207,10 @@ class SourceRun:
             AssertionError: nothing more comes.
         """
         endless = self._source.boundedness is Boundedness.CONTINUOUS_UNBOUNDED
-        until_s = time.monotonic() + PATIENCE_S
+        until_s = time.monotonic() + RETRY_TIMEOUT_S
         while not all(self.ended) and not (endless and len(self.records) >= count):
             if self._step():
-                until_s = time.monotonic() + PATIENCE_S
+                until_s = time.monotonic() + RETRY_TIMEOUT_S
             assert time.monotonic() < until_s, (
                 f"the source gives nothing more: {len(self.records)} of {count} records came"
             )

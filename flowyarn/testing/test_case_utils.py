@@ -21,18 +21,18 @@ def exec_insert_table(table: Table, table_path: str) -> JobExecutionResult:
 
 
 class PyFlinkTestCase(unittest.TestCase):
-    """Has a folder of its own, `tempdir`."""
+    """Has a directory of its own, `tempdir`."""
 
     tempdir: ClassVar[str]
 
     @classmethod
     def setUpClass(cls) -> None:
-        """Make the folder."""
+        """Make the directory."""
         cls.tempdir = tempfile.mkdtemp()
 
     @classmethod
     def tearDownClass(cls) -> None:
-        """Remove the folder."""
+        """Remove the directory."""
         shutil.rmtree(cls.tempdir, ignore_errors=True)
 
     @classmethod

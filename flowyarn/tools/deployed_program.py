@@ -12,21 +12,21 @@ from flowyarn_engine.taskmanager.process import slot_environment
 
 
 class DeployedProgram:
-    """The JobGraph and the blobs of a job, in a folder: `job_graph` and `blobs/<sha256>`.
+    """The JobGraph and the blobs of a job, in a directory: `job_graph` and `blobs/<sha256>`.
 
     Args:
-        folder: where they are.
+        directory: where they are.
 
     Raises:
         InputError: it has no program.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
         try:
-            self.graph = JobGraph.FromString((folder / "job_graph").read_bytes())
+            self.graph = JobGraph.FromString((directory / "job_graph").read_bytes())
         except FileNotFoundError as error:
-            raise InputError(f"there is no program in {folder}") from error
+            raise InputError(f"there is no program in {directory}") from error
 
     def blob(self, digest: str) -> bytes:
         """What the JobGraph calls by a digest.
@@ -35,7 +35,7 @@ class DeployedProgram:
             InputError: it was not kept.
         """
         try:
-            return (self._folder / "blobs" / digest).read_bytes()
+            return (self._directory / "blobs" / digest).read_bytes()
         except FileNotFoundError as error:
             raise InputError(
                 "a file of the program was too large to be kept with the failed call",
@@ -48,7 +48,7 @@ class DeployedProgram:
         Debuggers see the source as it was deployed, whatever has become of the file.
 
         Args:
-            work_dir: an empty folder of this process's own.
+            work_dir: an empty directory of this process's own.
 
         Raises:
             ProgramError: the program was submitted by another Python.

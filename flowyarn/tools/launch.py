@@ -79,7 +79,7 @@ def launch(
     files = _split([*program.python_files, configuration.pop("python.files", "")])
     _refuse_missing("-pyfs", files)
     unpacked = _split([*program.archives, configuration.pop("python.archives", "")])
-    archives = [_with_folder(one) for one in unpacked]
+    archives = [_with_directory(one) for one in unpacked]
     _refuse_missing("-pyarch", [path for path, _ in archives])
     client = program.client_executable or configuration.get("python.client.executable")
     if client:
@@ -232,9 +232,9 @@ def _refuse_missing(option: str, paths: Sequence[str]) -> None:
             )
 
 
-def _with_folder(archive: str) -> tuple[str, str | None]:
-    path, _, folder = archive.partition("#")
-    return path, folder or None
+def _with_directory(archive: str) -> tuple[str, str | None]:
+    path, _, directory = archive.partition("#")
+    return path, directory or None
 
 
 def _split(values: Sequence[str]) -> list[str]:

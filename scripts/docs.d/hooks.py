@@ -1,7 +1,7 @@
 """What the site has beside docs/: README as its first page, the API, and all that pages link to.
 
 Pages are written for people who read the repository. A link that leaves docs/ leads to a page here,
-too: of a text, of a program with its code, or of a folder with what it holds.
+too: of a text, of a program with its code, or of a directory with what it holds.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ DOCS: Final = HOME / "docs"
 _LINK: Final = re.compile(r"\]\((?!\w+:|#)([^)#\s]+)")
 _API: Final = "reference/api/"
 
-#: Page -> the file or folder that it shows.
+#: Page -> the file or directory that it shows.
 _shown: dict[str, Path] = {}
 
 
@@ -51,11 +51,11 @@ def on_page_markdown(markdown: str, page: Any, config: Any, files: Files) -> str
     path = _shown.get(page.file.src_uri)
     if path is None:
         return markdown
-    folder = os.path.dirname(page.file.src_uri)
+    directory = os.path.dirname(page.file.src_uri)
 
     def renewed(link: re.Match[str]) -> str:
         target = _resolved(path, link[1])
-        return link[0] if target is None else f"]({os.path.relpath(_page_of(target), folder)}"
+        return link[0] if target is None else f"]({os.path.relpath(_page_of(target), directory)}"
 
     return _LINK.sub(renewed, markdown)
 
@@ -69,8 +69,8 @@ def _pages_of_nav(nav: Any) -> list[str]:
 
 def _resolved(path: Path, link: str) -> Path | None:
     """What a link of a file leads to, if that is in the repository."""
-    folder = path if path.is_dir() else path.parent
-    target = (folder / link).resolve()
+    directory = path if path.is_dir() else path.parent
+    target = (directory / link).resolve()
     return target if target.is_relative_to(HOME) and target.exists() else None
 
 

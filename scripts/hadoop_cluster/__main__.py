@@ -98,7 +98,7 @@ def _parser() -> argparse.ArgumentParser:
             "--home",
             type=Path,
             default=Path(os.environ.get("FLOWYARN_HADOOP_HOME") or data / "flowyarn" / "hadoop"),
-            help="the cluster's folder; one cluster each "
+            help="the cluster's directory; one cluster each "
             "(default: $FLOWYARN_HADOOP_HOME, else %(default)s)",
         )
         if name == "status":
@@ -158,8 +158,9 @@ def _add_start_options(command: argparse.ArgumentParser) -> None:
         type=Path,
         action="append",
         metavar="DIR",
-        help="a folder that containers shall not see; may be repeated (always: this checkout, the "
-        "home folder, virtual environments, /tmp)",
+        help="a directory that containers shall not see; may be repeated (always: this checkout, "
+        "the "
+        "home directory, virtual environments, /tmp)",
     )
 
 

@@ -1,8 +1,8 @@
 """Who runs the daemons of a cluster that root starts.
 
 Containers run as their NodeManager does, and without Kerberos every user of this machine may have
-one. So root's daemons are an ordinary user, to whom nothing belongs but their own data. In folders
-where root reads or writes by name they have no part: they could put links there.
+one. So root's daemons are an ordinary user, to whom nothing belongs but their own data. In
+directories where root reads or writes by name they have no part: they could put links there.
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ def become() -> None:
     ctypes.CDLL(None).prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
 
 
-def give(folder: Path) -> None:
-    """Make a folder of the daemons', if it is not there; an older one becomes theirs."""
-    folder.mkdir(parents=True, exist_ok=True)
-    if is_needed() and folder.lstat().st_uid != ID:
-        for path, _, files in os.walk(folder):
+def give(directory: Path) -> None:
+    """Make a directory of the daemons', if it is not there; an older one becomes theirs."""
+    directory.mkdir(parents=True, exist_ok=True)
+    if is_needed() and directory.lstat().st_uid != ID:
+        for path, _, files in os.walk(directory):
             for name in (path, *(f"{path}/{file}" for file in files)):
                 os.chown(name, ID, ID, follow_symlinks=False)
 
 
 def show(secret: Path) -> None:
-    """Let the daemons read a file, and nobody else, in a folder that is closed to others."""
+    """Let the daemons read a file, and nobody else, in a directory that is closed to others."""
     secret.chmod(0o600)
     if is_needed():
         secret.parent.chmod(0o711)

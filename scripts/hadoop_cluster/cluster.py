@@ -13,13 +13,13 @@ from typing import Any
 
 from hadoop_cluster import distribution
 from hadoop_cluster.daemon import Daemons, Process, end
+from hadoop_cluster.desired_state import settled
 from hadoop_cluster.errors import HadoopError
 from hadoop_cluster.home import USUAL_PORTS, Home, Settings, taken
 from hadoop_cluster.kerberos import USER, Realm
 from hadoop_cluster.launcher import Launcher, wanted
 from hadoop_cluster.probe import Probe
 from hadoop_cluster.web import TRUSTED_VARIABLE, Authority
-from hadoop_cluster.wishes import settled
 
 # Seconds; five Java processes on two busy cores need one minute.
 START_TIMEOUT = 300.0
@@ -34,12 +34,12 @@ class Cluster:
         self._home = home
         self._daemons = Daemons(home.path)
 
-    def start(self, **wishes: Any) -> str:
+    def start(self, **desired_state: Any) -> str:
         """Start what does not run yet, and wait until all of it serves.
 
         Args:
-            wishes: fields of Settings, and `first_port`; those that are None are as at the last
-                start.
+            desired_state: fields of Settings, and `first_port`; those that are None are as at the
+                last start.
 
         Returns:
             What runs, in one line.
@@ -53,10 +53,11 @@ class Cluster:
         with self._locked():
             running = self._daemons.running()
             before = self._home.settings()
-            settings = settled(before, **wishes)
+            settings = settled(before, **desired_state)
             if running and before is not None and settings != replace(before, nodes=settings.nodes):
                 raise HadoopError(
-                    "the cluster runs with other ports, memory, hidden folders, or of another kind",
+                    "the cluster runs with other ports, memory, hidden directories, or of another "
+                    "kind",
                     "stop it first (scripts/hadoop stop)",
                 )
             names = wanted(settings)
@@ -78,7 +79,7 @@ class Cluster:
                 except BaseException:
                     self._stop_processes(missing)
                     raise
-                probe.make_folders()
+                probe.make_directories()
             what = "running" if missing else "already running"
             took = f" ({time.monotonic() - began:.0f} s)" if missing else ""
             return (
@@ -130,7 +131,7 @@ class Cluster:
             raise HadoopError(
                 f"there is no cluster in {self._home.path}", "start it: scripts/hadoop start"
             )
-        folder = str(self._home.configuration)
+        directory = str(self._home.configuration)
         kinds = {}
         if settings.https:
             kinds[TRUSTED_VARIABLE] = str(Authority(self._home).trusted)
@@ -143,8 +144,8 @@ class Cluster:
         return {
             **kinds,
             "HADOOP_HOME": str(self._home.path),
-            "HADOOP_CONF_DIR": folder,
-            "YARN_CONF_DIR": folder,
+            "HADOOP_CONF_DIR": directory,
+            "YARN_CONF_DIR": directory,
             "PATH": str(self._home.path / "bin"),
         }
 
@@ -168,7 +169,7 @@ class Cluster:
             raise HadoopError(
                 f"the disk of {self._home.path} is full ({usage.free // 1024**2} MiB free of "
                 f"{usage.total // 1024**2}): Hadoop would not use it",
-                "free some of it, or name a folder on another disk with --home",
+                "free some of it, or name a directory on another disk with --home",
             )
 
     def _isolated(self, running: dict[str, Process]) -> bool:
@@ -204,6 +205,6 @@ class Cluster:
     def _end_leftovers(self) -> None:
         """End containers whose NodeManager died without ending them."""
         running = self._daemons.running()
-        for folder in self._home.data.glob("node[0-9]*"):
-            if f"nodemanager{folder.name.removeprefix('node')}" not in running:
-                end(self._daemons.leftover_containers(folder), timeout=0.5)
+        for directory in self._home.data.glob("node[0-9]*"):
+            if f"nodemanager{directory.name.removeprefix('node')}" not in running:
+                end(self._daemons.leftover_containers(directory), timeout=0.5)

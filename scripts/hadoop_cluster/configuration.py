@@ -1,4 +1,4 @@
-"""What Hadoop reads: one folder of XML for clients and masters, one for each NodeManager.
+"""What Hadoop reads: one directory of XML for clients and masters, one for each NodeManager.
 
 Tuned for tests: heartbeats are quick, logs are aggregated as soon as an application ends, and a
 container that takes more memory than it asked for is killed within two seconds.
@@ -30,10 +30,10 @@ log4j.appender.console.layout.ConversionPattern=%d{yy/MM/dd HH:mm:ss} %p %c{2}: 
 
 
 def write(home: Home, settings: Settings, jars: Sequence[Path]) -> None:
-    """Write all configuration folders.
+    """Write all configuration directories.
 
     Args:
-        jars: the folders of Hadoop's.
+        jars: the directories of Hadoop's.
     """
     core, hdfs, queues = _core(home, settings), _hdfs(home, settings), _queues()
     yarn = _yarn(home, settings, jars)
@@ -62,7 +62,7 @@ def write(home: Home, settings: Settings, jars: Sequence[Path]) -> None:
 
 
 def node_configuration(home: Home, node: int) -> Path:
-    """The folder that a NodeManager reads."""
+    """The directory that a NodeManager reads."""
     return home.path / f"conf-node{node}"
 
 
@@ -118,7 +118,7 @@ def _queues() -> dict[str, object]:
 
 def _yarn(home: Home, settings: Settings, jars: Sequence[Path]) -> dict[str, object]:
     manager = "yarn.resourcemanager"
-    classes = [folder / "*" for folder in jars]
+    classes = [directory / "*" for directory in jars]
     return {
         f"{manager}.hostname": node_host(0),
         f"{manager}.address": settings.address("resourcemanager"),
@@ -167,14 +167,14 @@ def _node(home: Home, settings: Settings, node: int) -> dict[str, object]:
     }
 
 
-def _write(folder: Path, files: Mapping[str, Mapping[str, object]]) -> None:
+def _write(directory: Path, files: Mapping[str, Mapping[str, object]]) -> None:
     # The NameNode and the DataNode look for these on the class path, and the jars lack them.
     for server in ("hdfs", "datanode"):
-        (folder / "webapps" / server).mkdir(parents=True, exist_ok=True)
-    (folder / "log4j.properties").write_text(_LOG4J)
+        (directory / "webapps" / server).mkdir(parents=True, exist_ok=True)
+    (directory / "log4j.properties").write_text(_LOG4J)
     for name, values in files.items():
         properties = "".join(
             f"  <property><name>{key}</name><value>{escape(str(value))}</value></property>\n"
             for key, value in values.items()
         )
-        (folder / name).write_text(f"<configuration>\n{properties}</configuration>\n")
+        (directory / name).write_text(f"<configuration>\n{properties}</configuration>\n")

@@ -134,9 +134,9 @@ class Daemons:
                 return found[-1][:300]
         return lines[-1][:300] if lines else ""
 
-    def leftover_containers(self, folder: Path) -> list[Process]:
-        """Processes of containers whose local folder is below that one: a dead NodeManager's."""
-        marker = b"LOCAL_DIRS=" + os.fsencode(folder) + b"/"
+    def leftover_containers(self, directory: Path) -> list[Process]:
+        """Processes of containers whose local directory is below that one: a dead NodeManager's."""
+        marker = b"LOCAL_DIRS=" + os.fsencode(directory) + b"/"
         found = []
         for entry in Path("/proc").iterdir():
             if entry.name.isdigit() and marker in _read(entry / "environ"):

@@ -105,24 +105,24 @@ def java_home() -> Path:
 
 
 def jars(release: str) -> Path:
-    """The folder of the jars of a release of Hadoop; fetched on first use.
+    """The directory of the jars of a release of Hadoop; fetched on first use.
 
     Raises:
         HadoopError: they cannot be fetched.
     """
     cache = _cache()
-    folder = cache / f"hadoop-{release}"
-    if folder.is_dir():
-        return folder.resolve()
+    directory = cache / f"hadoop-{release}"
+    if directory.is_dir():
+        return directory.resolve()
     try:
         cache.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise HadoopError(f"{cache} cannot be made: {error.strerror}") from error
     with (cache / ".hadoop.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not folder.is_dir():
-            _fetch(folder, release)
-    return folder.resolve()
+        if not directory.is_dir():
+            _fetch(directory, release)
+    return directory.resolve()
 
 
 def _cache() -> Path:
@@ -130,7 +130,7 @@ def _cache() -> Path:
 
 
 def additions(release: str) -> Path:
-    """The folder of what the jars of a release lack; fetched on first use.
+    """The directory of what the jars of a release lack; fetched on first use.
 
     Without its native library a NodeManager starts a process for each file that it unpacks, which
     takes minutes for an environment, and collects no logs where there is Kerberos. By a class of
@@ -139,13 +139,13 @@ def additions(release: str) -> Path:
     Raises:
         HadoopError: it cannot be fetched.
     """
-    folder = _cache() / f"hadoop-{release}-additions"
-    with (folder.parent / ".hadoop.lock").open("w") as lock:
+    directory = _cache() / f"hadoop-{release}-additions"
+    with (directory.parent / ".hadoop.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if folder.is_dir():
-            return folder
-        print(f"fetching its native library (once, 60 MB) into {folder} ...", file=sys.stderr)
-        with tempfile.TemporaryDirectory(dir=folder.parent, prefix=".hadoop-") as name:
+        if directory.is_dir():
+            return directory
+        print(f"fetching its native library (once, 60 MB) into {directory} ...", file=sys.stderr)
+        with tempfile.TemporaryDirectory(dir=directory.parent, prefix=".hadoop-") as name:
             made = Path(name, "made")
             for artifact in (f"org.apache.hadoop:hadoop-mapreduce-client-core:{release}", _NATIVE):
                 _maven(
@@ -155,8 +155,8 @@ def additions(release: str) -> Path:
             with zipfile.ZipFile(archive) as jar:
                 (made / "libhadoop.so").write_bytes(jar.read(_LIBRARY))
             archive.unlink()
-            made.rename(folder)
-    return folder
+            made.rename(directory)
+    return directory
 
 
 def write_commands(
@@ -177,8 +177,8 @@ def write_commands(
             cases=cases,
             names=", ".join(sorted({*classes, "classpath"})),
             configuration=shlex.quote(str(configuration)),
-            classes=shlex.quote(":".join(f"{folder}/*" for folder in jars)),
-            jars=" ".join(f"{shlex.quote(str(folder))}/*.jar" for folder in jars),
+            classes=shlex.quote(":".join(f"{directory}/*" for directory in jars)),
+            jars=" ".join(f"{shlex.quote(str(directory))}/*.jar" for directory in jars),
             java=shlex.quote(str(java)),
             options=shlex.join([*JVM_OPTIONS, *options]),
         )
@@ -221,17 +221,17 @@ def _java_version(home: Path) -> int:
     return int(found[1]) if found else 0
 
 
-def _fetch(folder: Path, release: str) -> None:
-    print(f"fetching Hadoop {release} (once, 90 MB) into {folder} ...", file=sys.stderr)
-    with tempfile.TemporaryDirectory(dir=folder.parent, prefix=".hadoop-") as name:
+def _fetch(directory: Path, release: str) -> None:
+    print(f"fetching Hadoop {release} (once, 90 MB) into {directory} ...", file=sys.stderr)
+    with tempfile.TemporaryDirectory(dir=directory.parent, prefix=".hadoop-") as name:
         work = Path(name)
         (work / "pom.xml").write_text(_pom(release))
         _maven(work, "copy-dependencies", "-DoutputDirectory=lib", "-DincludeScope=runtime")
-        (work / "lib").rename(folder)
+        (work / "lib").rename(directory)
 
 
 def _maven(work: Path, goal: str, *arguments: str) -> None:
-    """Have Maven's dependency plugin do something in a folder."""
+    """Have Maven's dependency plugin do something in a directory."""
     maven = shutil.which("mvn")
     if maven is None:
         raise HadoopError(

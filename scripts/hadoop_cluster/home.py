@@ -1,4 +1,4 @@
-"""A cluster's folder, and what was settled when it was made: nodes, ports, memory."""
+"""A cluster's directory, and what was settled when it was made: nodes, ports, memory."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class Settings:
         nodes: how many NodeManagers.
         ports: by name, as in USUAL_PORTS.
         node_memory_mib: what a NodeManager has for containers.
-        hidden: folders that containers do not see, beyond the usual ones.
+        hidden: directories that containers do not see, beyond the usual ones.
         ha: whether there are two NameNodes and two ResourceManagers.
         kerberos: "" without; else who asks for it (see `secured`).
         token_life_s: how long HDFS's delegation tokens live; 0: a week.
@@ -88,7 +88,7 @@ class Settings:
 
 
 class Home:
-    """The folder of one cluster.
+    """The directory of one cluster.
 
     Raises:
         HadoopError: it is somebody else's, or something else.
@@ -99,15 +99,15 @@ class Home:
         if not self.path.exists():
             return
         if not self.path.is_dir():
-            raise HadoopError(f"{self.path} is no folder", "name another one with --home")
+            raise HadoopError(f"{self.path} is no directory", "name another one with --home")
         if self.path.stat().st_uid != os.getuid():
             raise HadoopError(
-                f"{self.path} belongs to another user", "name a folder of your own with --home"
+                f"{self.path} belongs to another user", "name a directory of your own with --home"
             )
         if not self._marker.exists() and any(self.path.iterdir()):
             raise HadoopError(
                 f"{self.path} holds something else than a cluster of this tool",
-                "name an empty or a new folder with --home",
+                "name an empty or a new directory with --home",
             )
 
     @property
@@ -117,7 +117,7 @@ class Home:
 
     @property
     def data(self) -> Path:
-        """What HDFS stores, and the NodeManagers' local folders."""
+        """What HDFS stores, and the NodeManagers' local directories."""
         return self.path / "data"
 
     @property
@@ -131,8 +131,8 @@ class Home:
             HadoopError: it cannot be written.
         """
         try:
-            for folder in ("conf", "data", "logs", "run", "tmp", "bin"):
-                (self.path / folder).mkdir(parents=True, exist_ok=True)
+            for directory in ("conf", "data", "logs", "run", "tmp", "bin"):
+                (self.path / directory).mkdir(parents=True, exist_ok=True)
             if not self._marker.exists():
                 self._marker.write_text("{}")
         except OSError as error:

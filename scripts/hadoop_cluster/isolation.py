@@ -1,8 +1,8 @@
 """A mount namespace in which a NodeManager, and every container of it, sees a machine of its own.
 
-The checkout, virtual environments and the home folder are empty there, and /tmp is the node's own,
-so that nothing reaches a container but what was shipped to it. Needs root, or a kernel that lets
-ordinary users make namespaces.
+The checkout, virtual environments and the home directory are empty there, and /tmp is the node's
+own, so that nothing reaches a container but what was shipped to it. Needs root, or a kernel that
+lets ordinary users make namespaces.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ class View:
     """What a daemon sees differently, as an ordinary user.
 
     Attributes:
-        hidden: folders that are empty there.
-        kept: folders that are there all the same, also below hidden ones.
-        temporary: the folder that is its /tmp.
+        hidden: directories that are empty there.
+        kept: directories that are there all the same, also below hidden ones.
+        temporary: the directory that is its /tmp.
         files: other content for files of /etc: file -> where it is.
     """
 
@@ -52,19 +52,21 @@ class View:
         mount = _mounter(libc)
         mount("none", Path("/"), "", _MS_REC | _MS_PRIVATE)
         # Opened before anything hides them; /proc/self/fd reaches them afterwards.
-        kept = [(os.open(folder, os.O_PATH | os.O_DIRECTORY), folder) for folder in self.kept]
+        kept = [
+            (os.open(directory, os.O_PATH | os.O_DIRECTORY), directory) for directory in self.kept
+        ]
         temporary = os.open(self.temporary, os.O_PATH | os.O_DIRECTORY)
         files = [(file, os.open(source, os.O_PATH)) for file, source in self.files.items()]
         _own_etc(mount, self.files.keys())
-        for folder in self.hidden:
-            if folder.is_dir() and not _is_below(folder, _TEMPORARY):
-                mount("none", folder, "tmpfs", _MS_NOSUID | _MS_NODEV)
+        for directory in self.hidden:
+            if directory.is_dir() and not _is_below(directory, _TEMPORARY):
+                mount("none", directory, "tmpfs", _MS_NOSUID | _MS_NODEV)
         for file, source in files:
             mount(f"/proc/self/fd/{source}", file, "", _MS_BIND)
         mount(f"/proc/self/fd/{temporary}", _TEMPORARY, "", _MS_BIND | _MS_REC)
-        for descriptor, folder in kept:
-            folder.mkdir(parents=True, exist_ok=True)
-            mount(f"/proc/self/fd/{descriptor}", folder, "", _MS_BIND | _MS_REC)
+        for descriptor, directory in kept:
+            directory.mkdir(parents=True, exist_ok=True)
+            mount(f"/proc/self/fd/{descriptor}", directory, "", _MS_BIND | _MS_REC)
         opened = (temporary, *(one for one, _ in kept), *(one for _, one in files))
         for descriptor in opened:
             os.close(descriptor)
@@ -92,7 +94,7 @@ def why_not(view: View) -> str:
 
 
 def _own_etc(mount: Callable[[str, Path, str, int], None], replaced: Collection[Path]) -> None:
-    """Put a folder of this namespace's own in the place of /etc, with the same entries.
+    """Put a directory of this namespace's own in the place of /etc, with the same entries.
 
     A mount on one of the machine's files is lost when that file is replaced, as /etc/passwd is by
     each package that adds a user. Containers would then run as a user without a name, and fail.
@@ -140,5 +142,5 @@ def _mounter(libc: ctypes.CDLL) -> Callable[[str, Path, str, int], None]:
     return mount
 
 
-def _is_below(path: Path, folder: Path) -> bool:
-    return path == folder or folder in path.parents
+def _is_below(path: Path, directory: Path) -> bool:
+    return path == directory or directory in path.parents

@@ -47,9 +47,9 @@ _SERVER = """[kdcdefaults]
  kdc_tcp_listen = 127.0.0.1:{port}
 [realms]
  {realm} = {{
-  database_name = {folder}/principal
-  key_stash_file = {folder}/stash
-  acl_file = {folder}/kadm5.acl
+  database_name = {directory}/principal
+  key_stash_file = {directory}/stash
+  acl_file = {directory}/kadm5.acl
   max_life = 24h
   max_renewable_life = 7d
   supported_enctypes = aes256-cts:normal aes128-cts:normal
@@ -63,12 +63,12 @@ class Realm:
     """The Kerberos of one cluster."""
 
     def __init__(self, home: Home) -> None:
-        self._folder = home.path / "kerberos"
+        self._directory = home.path / "kerberos"
 
     @property
     def configuration(self) -> Path:
         """krb5.conf."""
-        return self._folder / "krb5.conf"
+        return self._directory / "krb5.conf"
 
     @property
     def services(self) -> Path:
@@ -78,11 +78,11 @@ class Realm:
     @property
     def cookie_secret(self) -> Path:
         """By what web servers sign cookies."""
-        return self._folder / "cookie-secret"
+        return self._directory / "cookie-secret"
 
     def keytab(self, name: str) -> Path:
         """The keytab of a user."""
-        return self._folder / f"{name}.keytab"
+        return self._directory / f"{name}.keytab"
 
     def make(self, settings: Settings) -> None:
         """Write the files, and make the database of keys on first use.
@@ -91,10 +91,10 @@ class Realm:
             HadoopError: Kerberos' programs are missing, or fail.
         """
         _install()
-        self._folder.mkdir(mode=0o700, exist_ok=True)
-        values = {"realm": REALM, "port": settings.ports["kdc"], "folder": self._folder}
+        self._directory.mkdir(mode=0o700, exist_ok=True)
+        values = {"realm": REALM, "port": settings.ports["kdc"], "directory": self._directory}
         self.configuration.write_text(_CLIENTS.format(**values))
-        (self._folder / "kdc.conf").write_text(_SERVER.format(**values))
+        (self._directory / "kdc.conf").write_text(_SERVER.format(**values))
         if not self.services.exists():
             self.cookie_secret.write_text(secrets.token_hex())
             _run(["kdb5_util", "create", "-s", "-r", REALM, "-P", "master"], self.environ)
@@ -119,7 +119,7 @@ class Realm:
         """What Kerberos' programs find it by."""
         return {
             "KRB5_CONFIG": str(self.configuration),
-            "KRB5_KDC_PROFILE": str(self._folder / "kdc.conf"),
+            "KRB5_KDC_PROFILE": str(self._directory / "kdc.conf"),
             "PATH": f"{os.environ.get('PATH', '/usr/bin:/bin')}:{_SYSTEM}",
         }
 
@@ -132,7 +132,7 @@ class Realm:
     def log_in(self) -> None:
         """Be HDFS's superuser, in this process and its children."""
         os.environ["KRB5_CONFIG"] = str(self.configuration)
-        os.environ["KRB5CCNAME"] = f"FILE:{self._folder}/ticket-{SUPERUSER}"
+        os.environ["KRB5CCNAME"] = f"FILE:{self._directory}/ticket-{SUPERUSER}"
         os.environ["KRB5_CLIENT_KTNAME"] = f"FILE:{self.keytab(SUPERUSER)}"
 
 

@@ -66,8 +66,8 @@ class Launcher:
         name = USER if settings.kerberos else getpass.getuser()
         for file, text in account.named(name).items():
             (home.path / "run" / file.name).write_text(text)
-        for folder in ("ha",) if settings.ha else ("namenode", "datanode"):
-            account.give(home.data / folder)
+        for directory in ("ha",) if settings.ha else ("namenode", "datanode"):
+            account.give(home.data / directory)
         account.give(home.path / "tmp")
         configuration.write(home, settings, self._jars)
         distribution.write_commands(
@@ -84,7 +84,7 @@ class Launcher:
         if KDC in names:
             self._daemons.start(KDC, self._realm.server(self._home.path / "run"), self._kdc_environ)
         formatting: Process | None = None
-        first, second = self._name_folders
+        first, second = self._name_directories
         if "namenode" in names and not first.exists():
             formatting = self._launch("format", self._masters["namenode"], view=self._master_view)
         # All at once: each waits for those that it needs. NameNodes wait for their format.
@@ -108,16 +108,16 @@ class Launcher:
         """That of processes other than nodes: what they read may lie in root's home."""
         return self._view(self._home.path / "tmp") if account.is_needed() else None
 
-    def _copy(self, folder: Path, to: Path) -> None:
+    def _copy(self, directory: Path, to: Path) -> None:
         view = self._master_view
         subprocess.run(
-            ["sh", "-c", 'mkdir -p "$2" && cp -r "$1/." "$2"', "sh", folder, to],
+            ["sh", "-c", 'mkdir -p "$2" && cp -r "$1/." "$2"', "sh", directory, to],
             preexec_fn=view.enter if view else None,
             check=True,
         )
 
     @property
-    def _name_folders(self) -> tuple[Path, Path]:
+    def _name_directories(self) -> tuple[Path, Path]:
         """What NameNodes have once they are formatted."""
         data = self._home.data / "ha" if self._settings.ha else self._home.data
         return data / "namenode" / "current", data / "namenode2" / "current"
@@ -129,16 +129,16 @@ class Launcher:
     def _launch(
         self, name: str, main: Master, node: int | None = None, view: View | None = None
     ) -> Process:
-        home, folder = self._home, self._home.configuration
+        home, directory = self._home, self._home.configuration
         # As on a machine of its own: nothing of whoever starts it.
         environ = {"PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "JAVA_HOME": str(self._java)}
         if node is not None:
-            folder = configuration.node_configuration(home, node)
+            directory = configuration.node_configuration(home, node)
             for part in ("local", "logs", "tmp"):
                 account.give(configuration.node_data(home, node) / part)
             environ["HOME"] = "/nonexistent"
-        environ["HADOOP_CONF_DIR"] = str(folder)
-        classes = ":".join([str(folder), *(f"{jars}/*" for jars in self._jars)])
+        environ["HADOOP_CONF_DIR"] = str(directory)
+        classes = ":".join([str(directory), *(f"{jars}/*" for jars in self._jars)])
         command = [
             str(self._java / "bin" / "java"),
             f"-Xmx{main.heap_mib}m",
@@ -161,14 +161,16 @@ class Launcher:
         if not sys.base_prefix.startswith("/usr"):
             hidden.append(Path(sys.base_prefix))
         # What is kept can be reached.
-        above = {parent for folder in kept for parent in folder.parents}
-        hidden += [folder for folder in above if not folder.stat().st_mode & stat.S_IXOTH]
-        folders = sorted({folder.resolve() for folder in hidden if folder.resolve() != Path("/")})
+        above = {parent for directory in kept for parent in directory.parents}
+        hidden += [directory for directory in above if not directory.stat().st_mode & stat.S_IXOTH]
+        directories = sorted(
+            {directory.resolve() for directory in hidden if directory.resolve() != Path("/")}
+        )
         files = {Path("/etc", name): self._home.path / "run" / name for name in ("passwd", "group")}
         if self._settings.kerberos:
             files[Path("/etc/krb5.conf")] = self._realm.configuration
         return View(
-            hidden=tuple(folders),
+            hidden=tuple(directories),
             kept=kept,
             temporary=temporary,
             files=files,

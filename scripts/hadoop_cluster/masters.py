@@ -26,8 +26,8 @@ class Master:
     arguments: tuple[str, ...] = ()
 
 
-def masters(settings: Settings, folder: Path) -> dict[str, Master]:
-    """All of them by name; `folder` is that of their configuration."""
+def masters(settings: Settings, directory: Path) -> dict[str, Master]:
+    """All of them by name; `directory` is that of their configuration."""
     name_node = f"{_HADOOP}.hdfs.server.namenode.NameNode"
     data_node = Master(f"{_HADOOP}.hdfs.server.datanode.DataNode", 256)
     resource_manager = f"{_HADOOP}.yarn.server.resourcemanager.ResourceManager"
@@ -39,7 +39,7 @@ def masters(settings: Settings, folder: Path) -> dict[str, Master]:
         }
     zookeeper = "org.apache.zookeeper.server.ZooKeeperServerMain"
     return {
-        "zookeeper": Master(zookeeper, 64, (str(folder / "zoo.cfg"),)),
+        "zookeeper": Master(zookeeper, 64, (str(directory / "zoo.cfg"),)),
         **{
             name: Master(name_node, 256, (f"-Ddfs.ha.namenode.id={member}",))
             for name, member in NAME_NODES.items()

@@ -1,6 +1,6 @@
 """What Hadoop reads where there are two of each master, on an address of its own each.
 
-ResourceManagers elect by ZooKeeper. NameNodes share their edits in a folder, and
+ResourceManagers elect by ZooKeeper. NameNodes share their edits in a directory, and
 `hdfs haadmin -transitionToActive nn1` says which of them serves.
 """
 

@@ -1,4 +1,6 @@
-"""Asks a cluster how far it has come, and gives HDFS the folders that every installation has."""
+"""Asks a cluster how far it has come, and gives HDFS the directories that every installation
+has.
+"""
 
 from __future__ import annotations
 
@@ -61,8 +63,8 @@ class Probe:
             return f"{count} of {self._settings.nodes} NodeManagers have registered"
         return ""
 
-    def make_folders(self) -> None:
-        """What an installation of HDFS has: /tmp for all, and home folders.
+    def make_directories(self) -> None:
+        """What an installation of HDFS has: /tmp for all, and home directories.
 
         Raises:
             HadoopError: HDFS cannot be written to.
@@ -70,20 +72,20 @@ class Probe:
         users = [USER, STRANGER] if self._settings.kerberos else [getpass.getuser()]
         homes = {f"/user/{user}": user for user in users}
         if self._settings.kerberos == RPC:
-            self._make_folders_by_rpc(homes)
+            self._make_directories_by_rpc(homes)
             return
-        for folder, mode in (("/tmp", 1777), ("/user", 755), *((home, 755) for home in homes)):
-            self._put(folder, f"op=MKDIRS&permission={mode}")
-            if self._settings.kerberos and folder in homes:
-                self._put(folder, f"op=SETOWNER&owner={homes[folder]}")
+        for directory, mode in (("/tmp", 1777), ("/user", 755), *((home, 755) for home in homes)):
+            self._put(directory, f"op=MKDIRS&permission={mode}")
+            if self._settings.kerberos and directory in homes:
+                self._put(directory, f"op=SETOWNER&owner={homes[directory]}")
 
-    def _make_folders_by_rpc(self, homes: Mapping[str, str]) -> None:
+    def _make_directories_by_rpc(self, homes: Mapping[str, str]) -> None:
         """The same, where the NameNode's web server believes nobody: by Hadoop's own command."""
         ticket()  # left in a file, where Java finds it
         for command in (
             ["-mkdir", "-p", "/tmp", *homes],
             ["-chmod", "1777", "/tmp"],
-            *(["-chown", user, folder] for folder, user in homes.items()),
+            *(["-chown", user, directory] for directory, user in homes.items()),
         ):
             done = self._run("hdfs", "dfs", *command)
             if done is None or done.returncode != 0:
@@ -146,9 +148,9 @@ class Probe:
             return {}
         return answer if isinstance(answer, dict) else {}
 
-    def _put(self, folder: str, query: str) -> None:
+    def _put(self, directory: str, query: str) -> None:
         address = self._active_name_node()
-        url = f"{address}/webhdfs/v1{folder}?{query}&user.name={getpass.getuser()}"
+        url = f"{address}/webhdfs/v1{directory}?{query}&user.name={getpass.getuser()}"
         try:
             self._opener.open(urllib.request.Request(url, method="PUT"), timeout=30).close()
         except (OSError, ValueError) as error:

@@ -27,7 +27,7 @@ def core(realm: Realm, settings: Settings) -> dict[str, object]:
         # So that YARN may fetch new tokens for applications that outlive theirs.
         f"hadoop.proxyuser.{_SERVICE}.hosts": "*",
         f"hadoop.proxyuser.{_SERVICE}.groups": "*",
-        # A Metastore makes folders as the user who asks it.
+        # A Metastore makes directories as the user who asks it.
         f"hadoop.proxyuser.{METASTORE}.hosts": "*",
         f"hadoop.proxyuser.{METASTORE}.groups": "*",
     }

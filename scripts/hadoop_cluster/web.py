@@ -26,22 +26,22 @@ class Authority:
     """The authority of one cluster, and the certificate that all its servers have."""
 
     def __init__(self, home: Home) -> None:
-        self._folder = home.path / "web"
+        self._directory = home.path / "web"
 
     @property
     def trusted(self) -> Path:
         """Its certificate, with those that this machine trusts anyway."""
-        return self._folder / "trusted.pem"
+        return self._directory / "trusted.pem"
 
     @property
     def keys(self) -> Path:
         """The servers' key store."""
-        return self._folder / "server.p12"
+        return self._directory / "server.p12"
 
     @property
     def store(self) -> Path:
         """The key store by which Java trusts it."""
-        return self._folder / "trusted.p12"
+        return self._directory / "trusted.p12"
 
     @property
     def java_options(self) -> tuple[str, ...]:
@@ -59,11 +59,11 @@ class Authority:
         Raises:
             HadoopError: Java's keytool is missing, or fails.
         """
-        self._folder.mkdir(mode=0o700, exist_ok=True)
-        authority = self._folder / "authority.p12"
+        self._directory.mkdir(mode=0o700, exist_ok=True)
+        authority = self._directory / "authority.p12"
         hosts = [node_host(node) for node in range(max(settings.masters, settings.nodes))]
         names = ",".join(["dns:localhost", *(f"ip:{host}" for host in hosts)])
-        request, certificate = self._folder / "server.csr", self._folder / "authority.pem"
+        request, certificate = self._directory / "server.csr", self._directory / "authority.pem"
 
         def run(store: Path, command: str, *arguments: object) -> None:
             _keytool(java, command, "-keystore", store, "-storepass", _PASSWORD, *arguments)
@@ -87,7 +87,7 @@ class Authority:
         server = ("-alias", "server")
         run(self.keys, "-genkeypair", *server, "-keyalg", "RSA", "-dname", "CN=localhost")
         run(self.keys, "-certreq", *server, "-file", request)
-        signed = self._folder / "server.pem"
+        signed = self._directory / "server.pem"
         by = ("-alias", "ca", "-validity", _YEARS, "-ext", f"san={names}", "-rfc")
         run(authority, "-gencert", *by, "-infile", request, "-outfile", signed)
         run(self.keys, "-importcert", "-alias", "ca", "-noprompt", "-file", certificate)

@@ -11,7 +11,7 @@ import tarfile
 
 #: Debian has these as links into /usr, which is mounted.
 LINKS = {"bin": "usr/bin", "sbin": "usr/sbin", "lib": "usr/lib", "lib64": "usr/lib64"}
-FOLDERS = ("usr", "etc", "tmp", "root", "proc", "sys", "dev", "opt", "var")
+DIRECTORIES = ("usr", "etc", "tmp", "root", "proc", "sys", "dev", "opt", "var")
 
 
 def add(archive: tarfile.TarFile, name: str, data: bytes = b"", **attributes: object) -> None:
@@ -30,8 +30,13 @@ def main() -> None:
         busybox = file.read()
     layer = io.BytesIO()
     with tarfile.open(fileobj=layer, mode="w") as archive:
-        for folder in FOLDERS:
-            add(archive, folder, type=tarfile.DIRTYPE, mode=0o1777 if folder == "tmp" else 0o755)
+        for directory in DIRECTORIES:
+            add(
+                archive,
+                directory,
+                type=tarfile.DIRTYPE,
+                mode=0o1777 if directory == "tmp" else 0o755,
+            )
         for link, target in LINKS.items():
             add(archive, link, type=tarfile.SYMTYPE, linkname=target)
         add(archive, "busybox", busybox, mode=0o755)

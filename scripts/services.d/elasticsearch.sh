@@ -22,7 +22,7 @@ install() {
     local part="$programs/$product.part"
     rm -rf "$part"
     mkdir "$part"
-    # In a folder of its own, for Maven leaves a mark where it is called.
+    # In a directory of its own, for Maven leaves a mark where it is called.
     (cd "$part" && mvn -q -B -Dstyle.color=never \
         org.apache.maven.plugins:maven-dependency-plugin:3.8.1:unpack \
         -Dartifact="$group:$product:$version:zip" -DoutputDirectory="$part") > "$home/log" 2>&1 ||

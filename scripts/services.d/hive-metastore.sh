@@ -6,7 +6,7 @@
 # PostgreSQL of its own instead: on Derby it hangs for minutes when two clients ask for locks at once.
 #
 # With --kerberos it wants a ticket of the service kerberos, which is started with it, or a delegation token.
-# --kerberos=FOLDER is for another KDC, whose krb5.conf and hive.keytab are there; with core-site.xml and
+# --kerberos=DIRECTORY is for another KDC, whose krb5.conf and hive.keytab are there; with core-site.xml and
 # hdfs-site.xml beside them, tables may lie on that HDFS. HIVE_TOKEN_SECONDS is how long a token lasts that
 # nobody renews. All this and HIVE_VERSION are kept with the data: later commands need none of it.
 own_realm="$root/kerberos/data"
@@ -69,9 +69,9 @@ before_start() {
         if [ -n "${FLOW_SERVICES_PORT:-}" ] && [ ! -d "$realm" ]; then kdc_port=$((port + 1)); fi
         FLOW_SERVICES_PORT="$kdc_port" "$scripts/services" start kerberos
     fi
-    if [ -n "$realm" ] && ! pid >/dev/null; then  # the server's account cannot enter the KDC's folder
+    if [ -n "$realm" ] && ! pid >/dev/null; then  # the server's account cannot enter the KDC's directory
         command install -m 600 "$realm"/{krb5.conf,hive.keytab} "$home" ||
-            fail "$realm is no folder with krb5.conf and hive.keytab"
+            fail "$realm is no directory with krb5.conf and hive.keytab"
         if [ "$(id -u)" = 0 ]; then chown "$user" "$home"/{krb5.conf,hive.keytab}; fi
     fi
 }

@@ -34,7 +34,7 @@ prepare() {
     mkdir "$home/data/conf" "$home/data/warehouse"
     chmod 711 "$home/data"
     chmod 1777 "$home/data/warehouse"
-    # Clients write into the folders that the server makes; and nobody wants files of checksums there.
+    # Clients write into the directories that the server makes; and nobody wants files of checksums there.
     cat > "$home/data/conf/core-site.xml" <<XML
 <configuration>
 <property><name>fs.permissions.umask-mode</name><value>000</value></property>

@@ -7,7 +7,7 @@
 # KAFKA_CLUSTER="19092 19192 19292" names the first ports of all brokers of a cluster. Each is started by
 # itself, in a FLOW_SERVICES_DIR of its own, all at once; topics have three replicas then.
 #
-# KAFKA_KERBEROS names the data folder of the service kerberos, when both are started: the listener with
+# KAFKA_KERBEROS names the data directory of the service kerberos, when both are started: the listener with
 # TLS knows GSSAPI, too.
 has_login=1
 KAFKA_VERSION="${KAFKA_VERSION:-3.9.1}"

@@ -25,7 +25,7 @@ prepare() { echo "$port" > "$home/data/port"; }
 
 run() {
     cd "$home/data"
-    # (By its folder in the command line `stop` knows it.)
+    # (By its directory in the command line `stop` knows it.)
     exec java -Xmx192m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Djava.io.tmpdir="$home/data" \
         -Dquarkus.http.host=127.0.0.1 -Dquarkus.http.port="$port" -jar "$lib/apicurio-registry-app-$REGISTRY_VERSION-runner.jar"
 }

@@ -14,13 +14,13 @@ EXAMPLES: Final = 5
 
 
 class Outputs:
-    """The rows that a job wrote, by the name of the file or folder."""
+    """The rows that a job wrote, by the name of the file or directory."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
 
     def __getitem__(self, name: str) -> list[tuple[int, ...]]:
-        place = self._folder / name
+        place = self._directory / name
         files = [place] if place.is_file() else sorted(place.glob("[!._]*"))
         return [row for file in files for row in _rows(file)]
 

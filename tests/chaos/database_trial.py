@@ -12,7 +12,7 @@ import pytest
 from changing_table import ChangingTable
 from copied_table import copy_while_slots_die
 from database_server import DatabaseServer
-from services import service_folder
+from services import service_directory
 from standalone import StandaloneCluster
 
 #: Each seed has the next one.
@@ -46,22 +46,24 @@ class DatabaseTrial:
             f"{parallelism}, {self.faults} kills",
             flush=True,
         )
-        folder = Path(tempfile.mkdtemp(prefix=f"fy-chaos-{self.seed}-"))
-        with service_folder() as services, pytest.MonkeyPatch.context() as patch:
+        directory = Path(tempfile.mkdtemp(prefix=f"fy-chaos-{self.seed}-"))
+        with service_directory() as services, pytest.MonkeyPatch.context() as patch:
             server = DatabaseServer(kind, services)
             server.start()
             cluster = StandaloneCluster(1, 3)
-            patch.setenv("FLOW_CONF_DIR", str(cluster.folder / "conf"))
+            patch.setenv("FLOW_CONF_DIR", str(cluster.directory / "conf"))
             try:
                 table = ChangingTable(server, _ROWS, self.seed, texts)
-                copy_while_slots_die(cluster, table, folder, parallelism, self.faults, self._chance)
+                copy_while_slots_die(
+                    cluster, table, directory, parallelism, self.faults, self._chance
+                )
             except AssertionError as error:
-                print(f"    WRONG, see {folder}: {error}", flush=True)
+                print(f"    WRONG, see {directory}: {error}", flush=True)
                 return [str(error)]
             finally:
                 cluster.stop()
                 server.stop()
         print("    right", flush=True)
         if not self._keep:
-            shutil.rmtree(folder)
+            shutil.rmtree(directory)
         return []

@@ -1,4 +1,5 @@
-"""What goes wrong in a cluster: processes die, or sleep a while; disks are full; folders refuse.
+"""What goes wrong in a cluster: processes die, or sleep a while; disks are full; directories
+refuse.
 
 Meanwhile the job gets another parallelism now and then.
 """
@@ -48,7 +49,7 @@ class Faults:
 
     Args:
         cluster: its processes obey permissions.
-        checkpoints: where jobs have their folders of checkpoints.
+        checkpoints: where jobs have their directories of checkpoints.
         chance: decides what happens when.
         say: is told each fault.
         spare: what is not killed.
@@ -200,7 +201,7 @@ class Faults:
                     process.rlimit(psutil.RLIMIT_FSIZE, (size, resource.RLIM_INFINITY))
 
     def _refuse(self, what: str, which: float) -> None:
-        """The folder of the job's checkpoints lets nobody write, or not even read."""
+        """The directory of the job's checkpoints lets nobody write, or not even read."""
         jobs = list(self._checkpoints.iterdir())
         if not jobs:
             return

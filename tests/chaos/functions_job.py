@@ -134,12 +134,12 @@ def slowly(line: str) -> tuple[int]:
 
 def lines(env: StreamExecutionEnvironment, out: str) -> DataStream:
     """Numbers from files, which end before other sources do."""
-    folder = Path(out).parent / "lines"
-    folder.mkdir()
+    directory = Path(out).parent / "lines"
+    directory.mkdir()
     for file in range(10):
         numbers = range(file * LINES // 10, (file + 1) * LINES // 10)
-        (folder / str(file)).write_text("".join(f"{number}\n" for number in numbers))
-    source = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(folder))
+        (directory / str(file)).write_text("".join(f"{number}\n" for number in numbers))
+    source = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(directory))
     return env.from_source(source.build(), WatermarkStrategy.no_watermarks(), "lines").map(slowly)
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from confluent_kafka import KafkaError, Producer
 from kafka_server import KafkaCluster, KafkaServer
-from services import service_folder
+from services import service_directory
 from standalone import StandaloneCluster
 
 from tests.chaos.faults import Faults
@@ -73,8 +73,8 @@ class KafkaTrial(Trial):
         self._job = "kafka_job.py"
 
     def run(self) -> list[str]:
-        with service_folder() as folder:
-            self._cluster = KafkaCluster("kafka", folder)
+        with service_directory() as directory:
+            self._cluster = KafkaCluster("kafka", directory)
             self._kafka = self._cluster.brokers[0]
             try:
                 self._cluster.start()

@@ -20,14 +20,14 @@ def row(one: Record) -> Row:
 
 def main() -> None:
     out, source = arguments()
-    folder = Path(out).parent
+    directory = Path(out).parent
     env = StreamExecutionEnvironment.get_execution_environment()
     rows = env.from_source(source, IN_TIME, "records").map(row, output_type=FIELDS.to_type_info())
-    IcebergSink.for_row_data(rows).table_loader(iceberg(folder)).append()
-    rows.sink_to(DeltaSink.for_row_data(delta(folder), None, FIELDS).build())
+    IcebergSink.for_row_data(rows).table_loader(iceberg(directory)).append()
+    rows.sink_to(DeltaSink.for_row_data(delta(directory), None, FIELDS).build())
     # No key comes twice, so the stream need not be keyed.
     some = rows.filter(lambda one: one["number"] % MERGED_EVERY == 0)
-    some.sink_to(DeltaSink(merged(folder), FIELDS, keys=["number"]))
+    some.sink_to(DeltaSink(merged(directory), FIELDS, keys=["number"]))
     env.execute("lake")
 
 

@@ -18,21 +18,21 @@ OTHERS: Final = -1
 MERGED_EVERY: Final = 10
 
 
-def iceberg(folder: Path) -> TableLoader:
+def iceberg(directory: Path) -> TableLoader:
     """The Iceberg table of a trial."""
     options = {
         "catalog-type": "jdbc",
-        "uri": f"jdbc:sqlite:{folder}/catalog.db",
-        "warehouse": str(folder / "iceberg"),
+        "uri": f"jdbc:sqlite:{directory}/catalog.db",
+        "warehouse": str(directory / "iceberg"),
     }
     return TableLoader.from_catalog(CatalogLoader("lake", options), "chaos.copies")
 
 
-def delta(folder: Path) -> str:
+def delta(directory: Path) -> str:
     """The path of the Delta table of a trial."""
-    return str(folder / "delta")
+    return str(directory / "delta")
 
 
-def merged(folder: Path) -> str:
+def merged(directory: Path) -> str:
     """The path of the Delta table whose key is `number`."""
-    return str(folder / "merged")
+    return str(directory / "merged")

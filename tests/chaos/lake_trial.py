@@ -39,7 +39,7 @@ _EXTENSIONS: Final = ("avro", "delta", "iceberg", "json", "parquet")
 #: Between two things that the other writer does (s).
 _PAUSE_S: Final = (0.1, 2.0)
 #: How long the other writer may take for its last change, and DuckDB to be installed or read (s).
-_PATIENCE_S: Final = 180
+_RETRY_TIMEOUT_S: Final = 180
 #: The sink expires snapshots, and removes their files, all the time.
 _SHORT_HISTORY: Final = {
     "history.expire.max-snapshot-age-ms": "3000",
@@ -55,13 +55,13 @@ class OtherWriter:
     """Adds rows by other libraries than the job's; compacts, expires and deletes, too.
 
     Args:
-        folder: of the trial.
+        directory: of the trial.
         chance: decides what it does when.
     """
 
-    def __init__(self, folder: Path, chance: Random) -> None:
-        self._iceberg = iceberg(folder).load()
-        self._delta = delta(folder)
+    def __init__(self, directory: Path, chance: Random) -> None:
+        self._iceberg = iceberg(directory).load()
+        self._delta = delta(directory)
         self._chance = chance
         self._ended = Event()
         #: The numbers of the rows that each table has from here.
@@ -87,7 +87,7 @@ class OtherWriter:
             yield
         finally:
             self._ended.set()
-            thread.join(_PATIENCE_S)
+            thread.join(_RETRY_TIMEOUT_S)
         assert not thread.is_alive(), "the other writer hangs"
         if errors:
             raise errors[0]
@@ -150,7 +150,7 @@ class LakeTrial(Trial):
         warnings.simplefilter("ignore", DeprecationWarning)
         logging.getLogger("pyiceberg").setLevel(logging.ERROR)  # conflicts are what is wanted here
         is_parted = self._chance.random() < 0.5
-        loader = iceberg(self.folder)
+        loader = iceberg(self.directory)
         catalog = loader.catalog.load()
         catalog.create_namespace(loader.database)
         table = catalog.create_table(
@@ -160,9 +160,9 @@ class LakeTrial(Trial):
             with table.update_spec() as spec:
                 spec.add_field("part", IdentityTransform(), "part")
         parts, often = ["part"] if is_parted else None, {"delta.checkpointInterval": "10"}
-        for path in (delta(self.folder), merged(self.folder)):
+        for path in (delta(self.directory), merged(self.directory)):
             DeltaTable.create(path, SCHEMA, partition_by=parts, configuration=often)
-        self._other = OtherWriter(self.folder, Random(self.seed))
+        self._other = OtherWriter(self.directory, Random(self.seed))
         with self._other.writing():
             wrong = super()._disturb(cluster)
         return wrong or self._wrong_tables()
@@ -171,8 +171,8 @@ class LakeTrial(Trial):
         return []  # the other one still writes
 
     def _wrong_tables(self) -> list[str]:
-        table = iceberg(self.folder).load()
-        places = {"iceberg": table.metadata_location, "delta": delta(self.folder)}
+        table = iceberg(self.directory).load()
+        places = {"iceberg": table.metadata_location, "delta": delta(self.directory)}
         copies = [(one.key, one.number) for one in records(self.count)]
         found = []
         for name, place in places.items():
@@ -181,7 +181,7 @@ class LakeTrial(Trial):
             self._say(f"{name}: {len(rows)} rows, {len(others)} of them by the other writer")
             found += [f"{name}: {one}" for one in difference([*copies, *others], rows)]
         some = [(key, number) for key, number in copies if number % MERGED_EVERY == 0]
-        rows = read_by_duckdb("delta", merged(self.folder))
+        rows = read_by_duckdb("delta", merged(self.directory))
         found += [f"merged: {one}" for one in difference(some, rows)]
         self._say(
             f"{table.last_sequence_number} snapshots were made, {len(table.snapshots())} left"
@@ -205,7 +205,7 @@ def read_by_duckdb(kind: str, path: str) -> list[tuple[int, int]]:
         ]
         pip = [sys.executable, "-m", "pip", "install", "-q", "--disable-pip-version-check"]
         subprocess.run(
-            [*pip, "--upgrade", "--target", home, *packages], check=True, timeout=_PATIENCE_S
+            [*pip, "--upgrade", "--target", home, *packages], check=True, timeout=_RETRY_TIMEOUT_S
         )
         ready.touch()
     [extension] = home.rglob(f"{kind}.duckdb_extension")
@@ -213,7 +213,7 @@ def read_by_duckdb(kind: str, path: str) -> list[tuple[int, int]]:
     command = [sys.executable, str(reader), str(extension.parent), f"{kind}_scan", path]
     environ = {**os.environ, "PYTHONPATH": str(home)}
     done = subprocess.run(
-        command, env=environ, check=True, capture_output=True, text=True, timeout=_PATIENCE_S
+        command, env=environ, check=True, capture_output=True, text=True, timeout=_RETRY_TIMEOUT_S
     )
     lines = [line.split(",") for line in done.stdout.splitlines()]
     return [(int(key), int(number)) for key, number in lines]

@@ -19,7 +19,7 @@ from typing import Any, Final, Protocol
 
 from hadoop import run_tool
 from ports import free_port
-from services import Service, service_folder
+from services import Service, service_directory
 from standalone import StandaloneCluster
 
 from flowyarn.errors import FlowyarnError
@@ -162,11 +162,11 @@ class MasterTrial(Trial):
         self._remote = ""
         if hadoop:
             name_node = self._servers["NameNode"] = NameNode(hadoop)
-            self._remote = f"{name_node.url}{self.folder}"
+            self._remote = f"{name_node.url}{self.directory}"
 
     def run(self) -> list[str]:
-        with service_folder() as folder:
-            self._zookeeper = self._servers["ZooKeeper"] = Service("zookeeper", folder)
+        with service_directory() as directory:
+            self._zookeeper = self._servers["ZooKeeper"] = Service("zookeeper", directory)
             self._zookeeper.start()
             try:
                 return super().run()
@@ -175,8 +175,8 @@ class MasterTrial(Trial):
 
     def _start_cluster(self, options: str) -> ElectedCluster:
         if self._remote:
-            options = options.replace(str(self.folder), self._remote)
-            files_of(self._remote).make_folders(f"{self._remote}/{self._checkpoints.name}")
+            options = options.replace(str(self.directory), self._remote)
+            files_of(self._remote).make_directories(f"{self._remote}/{self._checkpoints.name}")
         return ElectedCluster(self._zookeeper, options)
 
     def _faults(self, cluster: StandaloneCluster, spare: str) -> Faults:

@@ -13,17 +13,17 @@ from flowyarn.datastream.connectors.file_system import (
 from flowyarn.datastream.formats.parquet import ParquetBulkWriters
 
 
-def write_rows(stream: DataStream, folder: str) -> None:
+def write_rows(stream: DataStream, directory: str) -> None:
     """One line a record: numbers with blanks between them."""
     lines = stream.map(lambda numbers: " ".join(map(str, numbers)), output_type=Types.STRING())
-    sink = FileSink.for_row_format(folder, Encoder.simple_string_encoder())
+    sink = FileSink.for_row_format(directory, Encoder.simple_string_encoder())
     lines.sink_to(sink.with_bucket_assigner(BucketAssigner.base_path_bucket_assigner()).build())
 
 
-def write_parquet(stream: DataStream, folder: str, *names: str) -> None:
+def write_parquet(stream: DataStream, directory: str, *names: str) -> None:
     """One row a record, of integers; files are put together before they are seen."""
     kind = Types.ROW_NAMED(list(names), [Types.LONG()] * len(names))
-    sink = FileSink.for_bulk_format(folder, ParquetBulkWriters.for_row_type(kind))
+    sink = FileSink.for_bulk_format(directory, ParquetBulkWriters.for_row_type(kind))
     strategy = FileCompactStrategy.builder().enable_compaction_on_checkpoint(3).build()
     sink.enable_compact(strategy, FileCompactor.concat_file_compactor())
     stream.map(lambda numbers: Row(*numbers), output_type=kind).sink_to(

@@ -85,7 +85,7 @@ class RebootTrial(Trial):
     def __init__(self, seed: int, **others: bool) -> None:
         super().__init__(seed, **others)
         self._job = "totals_job.py"
-        with closing(sqlite3.connect(self.folder / TOTALS)) as database:
+        with closing(sqlite3.connect(self.directory / TOTALS)) as database:
             database.execute("PRAGMA journal_mode=WAL")
             database.execute("CREATE TABLE totals (k BIGINT PRIMARY KEY, n BIGINT)")
 
@@ -101,7 +101,7 @@ class RebootTrial(Trial):
         for key in keys:
             counts[key] += 1
         every_step = ((key, n + 1) for key, count in counts.items() for n in range(count))
-        with closing(sqlite3.connect(self.folder / TOTALS)) as database:
+        with closing(sqlite3.connect(self.directory / TOTALS)) as database:
             totals = database.execute("SELECT k, n FROM totals").fetchall()
         return [
             *(f"numbers: {one}" for one in difference(range(self.count), numbers)),

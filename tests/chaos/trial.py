@@ -26,7 +26,7 @@ from tests.chaos.judge import JOBS, problems
 
 #: How long a job may take once all is mended (s).
 _END_S: Final = 240.0
-#: How long the folder of checkpoints may outlive the job (s).
+#: How long the directory of checkpoints may outlive the job (s).
 REMOVED_S: Final = 20.0
 
 _CLUSTER: Final = """
@@ -69,12 +69,12 @@ class Trial:
         self._job = list(JOBS)[seed // 2 % 2]
         self.faults = 0
         #: What the job writes, its checkpoints, and all logs.
-        self.folder = Path(tempfile.mkdtemp(prefix=f"fy-chaos-{seed}-"))
-        self._checkpoints = self.folder / "checkpoints"
+        self.directory = Path(tempfile.mkdtemp(prefix=f"fy-chaos-{seed}-"))
+        self._checkpoints = self.directory / "checkpoints"
         self._checkpoints.mkdir()
 
     def run(self) -> list[str]:
-        """What was wrong; nothing if all was right. The folder stays if something was."""
+        """What was wrong; nothing if all was right. The directory stays if something was."""
         backend = ("hashmap", "rocksdb")[self.seed % 2]
         inline = self._chance.choice(("0", "20 kb"))
         interval = self._chance.choice(self.intervals)
@@ -86,7 +86,7 @@ class Trial:
         options = (
             f"{_CLUSTER}state.backend.type: {backend}\n"
             f"execution.checkpointing.dir: {self._checkpoints}\n"
-            f"high-availability.storageDir: {self.folder}/ha\n"
+            f"high-availability.storageDir: {self.directory}/ha\n"
             f"execution.checkpointing.interval: {interval}\n"
             f"execution.checkpointing.incremental: {str(incremental).lower()}\n"
             f"execution.checkpointing.data-inline-threshold: {inline}\n"
@@ -96,17 +96,17 @@ class Trial:
             wrong = self._disturb(cluster)
         finally:
             self._keep_checkpoints(cluster)
-            for log in cluster.folder.glob("*.out"):
-                shutil.copy(log, self.folder)
+            for log in cluster.directory.glob("*.out"):
+                shutil.copy(log, self.directory)
             cluster.stop()
-        wrong += _processes_left(str(cluster.folder))
+        wrong += _processes_left(str(cluster.directory))
         if wrong:
-            self._say(f"WRONG, seed {self.seed}; logs and output are in {self.folder}")
+            self._say(f"WRONG, seed {self.seed}; logs and output are in {self.directory}")
             print(*(f"    {one}" for one in wrong), sep="\n", flush=True)
         else:
             self._say("right")
             if not self._keep:
-                shutil.rmtree(self.folder)
+                shutil.rmtree(self.directory)
         return wrong
 
     def _start_cluster(self, options: str) -> StandaloneCluster:
@@ -116,11 +116,11 @@ class Trial:
         return Faults(cluster, self._checkpoints, self._chance, self._say, spare)
 
     def _disturb(self, cluster: StandaloneCluster) -> list[str]:
-        out, log = self.folder / "out", self.folder / "client.log"
+        out, log = self.directory / "out", self.directory / "client.log"
         job = Path(__file__).parent / self._job
         arguments = self._arguments(out)
         command = [sys.executable, "-m", "flowyarn.cli.main", "run", "-p", self.parallelism, job]
-        environ = {**os.environ, "FLOW_CONF_DIR": str(cluster.folder / "conf")}
+        environ = {**os.environ, "FLOW_CONF_DIR": str(cluster.directory / "conf")}
         with log.open("wb") as file:
             client = subprocess.Popen(
                 list(map(str, [*command, *arguments])), env=environ, stdout=file, stderr=file
@@ -162,7 +162,7 @@ class Trial:
             rest = connect(cluster.client_options)
             for job in rest.get("/jobs")["jobs"]:
                 found = rest.get(f"/jobs/{job['id']}/checkpoints")
-                (self.folder / "checkpoints.json").write_text(json.dumps(found, indent=1))
+                (self.directory / "checkpoints.json").write_text(json.dumps(found, indent=1))
 
     def _left(self) -> list[str]:
         """Checkpoints that nobody removed."""
@@ -177,11 +177,11 @@ class Trial:
         print(f"{time.monotonic() - self._began:7.2f} s  {what}", flush=True)
 
 
-def _processes_left(folder: str) -> list[str]:
-    """Processes of a cluster that has ended; it was their folder of temporary files."""
+def _processes_left(directory: str) -> list[str]:
+    """Processes of a cluster that has ended; it was their directory of temporary files."""
     left = []
     for process in psutil.process_iter():
         with suppress(psutil.Error, OSError):
-            if process.environ().get("TMPDIR") == folder:
+            if process.environ().get("TMPDIR") == directory:
                 left.append(f"still runs: {process.pid} {' '.join(process.cmdline())}")
     return left

@@ -1,8 +1,8 @@
-"""A real Hadoop for the tests of this folder, which leave nothing on it.
+"""A real Hadoop for the tests of this directory, which leave nothing on it.
 
-One cluster is started for all of them (scripts/hadoop, in a folder of its own) and stopped at the
-end. FLOWYARN_E2E_HADOOP=1 takes the one of HADOOP_CONF_DIR and the PATH instead, lets it run, and
-takes environments that were packed before from ~/.cache: for who writes a test.
+One cluster is started for all of them (scripts/hadoop, in a directory of its own) and stopped at
+the end. FLOWYARN_E2E_HADOOP=1 takes the one of HADOOP_CONF_DIR and the PATH instead, lets it run,
+and takes environments that were packed before from ~/.cache: for who writes a test.
 """
 
 from __future__ import annotations
@@ -43,21 +43,23 @@ def hadoop(server_pool: ServerPool) -> Hadoop:
 
 @contextmanager
 def _running_hadoop() -> Iterator[Hadoop]:
-    folder = scratch_directory()
+    directory = scratch_directory()
     try:
         if os.environ.get("FLOWYARN_E2E_HADOOP"):
             yarn = shutil.which("yarn")
             conf_dir = os.environ.get("HADOOP_CONF_DIR")
             assert yarn and conf_dir, "FLOWYARN_E2E_HADOOP needs HADOOP_CONF_DIR and yarn"
             cache = Path.home() / ".cache"
-            yield Hadoop(Path(conf_dir), Path(yarn).parent, folder / "users", cache)
+            yield Hadoop(Path(conf_dir), Path(yarn).parent, directory / "users", cache)
             return
-        home = folder / "hadoop"
-        client = create_client_environment(folder / "client")
+        home = directory / "hadoop"
+        client = create_client_environment(directory / "client")
         with running_cluster(home):
-            yield Hadoop(home / "conf", home / "bin", folder / "users", folder / "cache", client)
+            yield Hadoop(
+                home / "conf", home / "bin", directory / "users", directory / "cache", client
+            )
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 @pytest.fixture

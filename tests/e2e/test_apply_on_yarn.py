@@ -1,4 +1,6 @@
-"""A folder of jobs on a session: from nothing to three jobs, a change, a bad change, and back."""
+"""A directory of jobs on a session: from nothing to three jobs, a change, a bad change, and
+back.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +15,14 @@ EXAMPLE = Path(__file__).parents[2] / "examples" / "jobs"
 
 
 @pytest.mark.timeout(1200)
-def test_a_folder_of_jobs_is_what_runs(user: User) -> None:
+def test_a_directory_of_jobs_is_what_runs(user: User) -> None:
     shop = user.work / "shop"
     shutil.copytree(EXAMPLE, shop, ignore=shutil.ignore_patterns("__pycache__"))
     manifest, pages = shop / "jobs.yaml", shop / "pages.py"
     url = user.new_url()
     manifest.write_text(manifest.read_text().replace("file:///tmp/shop", url))
     good = pages.read_text()
-    # It is the first test of its folder: the environment is packed here.
+    # It is the first test of its directory: the environment is packed here.
     started = user.yarn_session("-d", "-jm", 768, "-tm", 1024, "-s", 4, timeout=500)
     assert started.returncode == 0, started.stderr
     found = re.search(r"application_\d+_\d+", started.stdout)

@@ -36,7 +36,7 @@ PROGRAM = """
 
 @pytest.fixture
 def user(user: User) -> User:
-    """With a program in the folder that they are in."""
+    """With a program in the directory that they are in."""
     write_program(user)
     return user
 
@@ -77,7 +77,7 @@ def files_of(user: User) -> set[str]:
     """Files of theirs, here and on HDFS, but for those that are kept on purpose: environments,
     and how jobs ended."""
     on_hdfs = user.hadoop.filesystem.find(f"/user/{user.name}")
-    local = (str(file) for file in user.folder.rglob("*") if file.is_file())
+    local = (str(file) for file in user.directory.rglob("*") if file.is_file())
     kept = ("/.flowyarn/envs/", "/.flowyarn/results/", "/.skein/skein.", "/work/")
     return {file for file in (*on_hdfs, *local) if not any(part in file for part in kept)}
 
@@ -87,7 +87,7 @@ def test_no_configuration_of_hadoop(user: User, command: tuple[object, ...]) -> 
     assert "HADOOP_CONF_DIR is not set" in said.splitlines()[0]
 
 
-def test_a_folder_that_is_not_there(user: User, command: tuple[object, ...]) -> None:
+def test_a_directory_that_is_not_there(user: User, command: tuple[object, ...]) -> None:
     said = refused(user, command, HADOOP_CONF_DIR="/none/of/these")
     assert "/none/of/these" in said.splitlines()[0]
 
@@ -151,16 +151,16 @@ def test_hdfs_is_in_safe_mode(user: User) -> None:
     assert started.returncode == 0, errors
 
 
-def test_a_user_without_a_home_folder(user: User, command: tuple[object, ...]) -> None:
+def test_a_user_without_a_home_directory(user: User, command: tuple[object, ...]) -> None:
     said = refused(user, command, HADOOP_USER_NAME="newcomer")
     assert said.startswith("error: HDFS denies access to hdfs://")
-    assert "\nHint: this user has no home folder on HDFS" in said
+    assert "\nHint: this user has no home directory on HDFS" in said
 
 
 def test_a_quota_that_is_used_up(hadoop: Hadoop, command: tuple[object, ...]) -> None:
     frugal = hadoop.user("frugal")
     write_program(frugal)
-    dfsadmin(frugal, "-setQuota", 1, "/user/frugal")  # one: the folder itself
+    dfsadmin(frugal, "-setQuota", 1, "/user/frugal")  # one: the directory itself
     said = refused(frugal, command)
     assert said.startswith("error: a quota of HDFS leaves no room for hdfs://")
     assert "directory /user/frugal is exceeded: quota=1" in said

@@ -29,12 +29,12 @@ def place(
     hadoop: Hadoop, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[Place]:
     monkeypatch.setenv("HADOOP_CONF_DIR", str(hadoop.conf_dir))
-    folder = f"{hadoop.default_fs}/tmp/{request.node.name}"
-    made = Place(files_of(folder), folder)
-    made.files.remove(folder)
-    made.files.make_folders(folder)
+    directory = f"{hadoop.default_fs}/tmp/{request.node.name}"
+    made = Place(files_of(directory), directory)
+    made.files.remove(directory)
+    made.files.make_directories(directory)
     yield made
-    made.files.remove(folder)
+    made.files.remove(directory)
 
 
 # A leader that publishes checkpoint after checkpoint, and has one state file open all the time.
@@ -48,7 +48,7 @@ files = files_of(sys.argv[1])
 checkpoints = CheckpointStore(files, sys.argv[1], 1)
 checkpoints.submit()
 for number in range(1, 1000):
-    checkpoints.make_folder(number)
+    checkpoints.make_directory(number)
     state = files.open_new(join(checkpoints.path(number), "a.state"))
     state.write(b"state" * 1_000_000)
     checkpoints.publish(number, b"metadata %d" % number)
@@ -79,7 +79,7 @@ def test_what_a_killed_leader_leaves_is_taken_over(place: Place) -> None:
     successor.sweep(9)
     assert [one.checkpoint_id for one in successor.stored()] == [9]
     successor.remove_job()
-    assert place.files.names(place.folder) == []
+    assert place.files.names(place.directory) == []
 
 
 def test_a_name_node_that_hangs_is_given_up_and_may_do_it_later(
@@ -121,6 +121,6 @@ sys.exit(os.wait()[1])
 
 
 def test_a_forked_process_has_a_client_of_its_own(place: Place) -> None:
-    with run(FORKS, place.folder) as program:
+    with run(FORKS, place.directory) as program:
         assert program.wait(DEADLINE_S) == 0
     assert place.files.read(place.path("child")) == b"parent"

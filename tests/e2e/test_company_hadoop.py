@@ -38,7 +38,7 @@ def session(company: Company) -> Iterator[str]:
 
 def test_a_stranger_can_do_nothing_with_a_session(company: Company, session: str) -> None:
     bob = company.user("bob")
-    job = ("run", company.alice.work / "counting.py", company.new_folder(), 1)
+    job = ("run", company.alice.work / "counting.py", company.new_directory(), 1)
     for arguments in (("list",), ("logs",), ("cancel", "0" * 32), job):
         ran = bob.flow(arguments[0], "-yid", session, *arguments[1:])
         assert ran.returncode == 1, ran.stdout
@@ -51,7 +51,7 @@ def test_a_stranger_can_do_nothing_with_a_session(company: Company, session: str
 
 def test_the_clusters_rules_say_how_somebody_is_called(company: Company, session: str) -> None:
     """`hadoop.security.auth_to_local` makes alice of a.smith@FLOW.TEST."""
-    smith, out = company.user("a.smith"), company.new_folder()
+    smith, out = company.user("a.smith"), company.new_directory()
     succeeded(smith.flow("run", "-yid", session, company.alice.work / "counting.py", out, 5))
     assert company.written(out) == [1, 2, 3, 4, 5]
 
@@ -75,7 +75,7 @@ def test_a_cluster_of_one_job_outlives_both_masters(company: Company) -> None:
 
 def test_main_runs_in_the_master(company: Company) -> None:
     """Application mode: where there is a token for HDFS, and no ticket."""
-    alice, out = company.alice, company.new_folder()
+    alice, out = company.alice, company.new_directory()
     started = alice.flow("run-application", *JOB_SIZES, "counting.py", out, 20, timeout=600)
     application_id = application_of(succeeded(started))
 
@@ -88,7 +88,7 @@ def test_main_runs_in_the_master(company: Company) -> None:
 
 def count_while_masters_die(company: Company, *options: str) -> str:
     """Run a job, and kill the active ResourceManager and NameNode meanwhile; what was printed."""
-    alice, out = company.alice, company.new_folder()
+    alice, out = company.alice, company.new_directory()
     serving = company.serving()
     # 100 s, if nothing stops it.
     with alice.start("flow", "run", *options, "counting.py", out, 2000) as running:

@@ -12,7 +12,7 @@ import pytest
 from company import JOB_SIZES, Company, application_of, running_company, succeeded
 from hive import MetastoreServer
 from processes import await_condition
-from services import service_folder
+from services import service_directory
 
 pytestmark = [pytest.mark.extended, pytest.mark.timeout(1500)]
 
@@ -23,12 +23,12 @@ FILLING = """
 import sys
 from flowyarn.table import EnvironmentSettings, TableEnvironment
 
-database, folder, count = sys.argv[1:]
+database, directory, count = sys.argv[1:]
 tables = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
 tables.get_config().set("execution.checkpointing.interval", "2 s")
 run = tables.execute_sql
 run("CREATE CATALOG lake WITH ('type' = 'iceberg', 'catalog-type' = 'hive')")
-run(f"CREATE DATABASE lake.{database} WITH ('location' = '{folder}')")
+run(f"CREATE DATABASE lake.{database} WITH ('location' = '{directory}')")
 run(f'''CREATE TABLE lake.{database}.numbers (id BIGINT, part BIGINT) PARTITIONED BY (part)
     WITH ('history.expire.max-snapshot-age-ms' = '0')''')
 run(f'''CREATE TABLE numbers (id BIGINT) WITH ('connector' = 'datagen', 'rows-per-second' = '20',
@@ -50,9 +50,9 @@ print(table.last_sequence_number, len(table.snapshots()), *ids)
 @pytest.fixture
 def company(web_pages: str) -> Iterator[Company]:
     """With a Metastore, whose `hive-site.xml` Alice has."""
-    with running_company(f"--kerberos={web_pages}") as made, service_folder() as folder:
-        # The server's account cannot enter the cluster's folders.
-        given = folder / "given"
+    with running_company(f"--kerberos={web_pages}") as made, service_directory() as directory:
+        # The server's account cannot enter the cluster's directories.
+        given = directory / "given"
         given.mkdir(mode=0o755)
         names = (
             *("kerberos/krb5.conf", "kerberos/hive.keytab"),
@@ -60,7 +60,7 @@ def company(web_pages: str) -> Iterator[Company]:
         )
         for name in names:
             shutil.copyfile(made.home / name, given / name.partition("/")[2])
-        metastore = MetastoreServer("hive-metastore", folder)
+        metastore = MetastoreServer("hive-metastore", directory)
         metastore.start(f"--kerberos={given}")
         try:
             made.alice.environ["HIVE_CONF_DIR"] = metastore.conf_dir
@@ -76,11 +76,11 @@ def company(web_pages: str) -> Iterator[Company]:
 )
 def test_a_cluster_of_one_job_fills_an_iceberg_table(has_keytab: bool, company: Company) -> None:
     """Each row is there once, though the TaskManager is killed."""
-    alice, folder = company.alice, company.new_folder()
-    database = f"d{folder.rpartition('/')[2]}"
+    alice, directory = company.alice, company.new_directory()
+    database = f"d{directory.rpartition('/')[2]}"
     keytab = ("-D", f"security.kerberos.login.keytab={company.home}/kerberos/alice.keytab")
     options = ("-m", "yarn-cluster", *JOB_SIZES, *(keytab if has_keytab else ()))
-    with alice.start("flow", "run", *options, "filling.py", database, folder, COUNT) as running:
+    with alice.start("flow", "run", *options, "filling.py", database, directory, COUNT) as running:
         try:
 
             def has_rows() -> bool:

@@ -31,7 +31,7 @@ env.execute("prices")
 
 
 @pytest.fixture
-def folder(hadoop: Hadoop) -> Iterator[str]:
+def directory(hadoop: Hadoop) -> Iterator[str]:
     """Where everybody's clusters archive their jobs."""
     files, path = hadoop.filesystem, f"/ended-{uuid.uuid4().hex}"
     files.makedirs(path)
@@ -41,13 +41,13 @@ def folder(hadoop: Hadoop) -> Iterator[str]:
 
 
 @pytest.fixture
-def history_server(user: User, folder: str) -> Iterator[int]:
+def history_server(user: User, directory: str) -> Iterator[int]:
     """The port at which one shows them."""
     port, ready = free_port(), user.work / "ready"
     command = ("flow", "history-server", f"-Dhistoryserver.web.port={port}")
     server = user.start(
         *command,
-        f"-Dhistoryserver.archive.fs.dir={folder}",
+        f"-Dhistoryserver.archive.fs.dir={directory}",
         environ={"FLOW_READY_FILE": str(ready)},
     )
     try:
@@ -59,9 +59,9 @@ def history_server(user: User, folder: str) -> Iterator[int]:
         assert server.returncode == 0, told
 
 
-def test_a_job_that_ended_with_its_cluster(user: User, folder: str, history_server: int) -> None:
+def test_a_job_that_ended_with_its_cluster(user: User, directory: str, history_server: int) -> None:
     (user.work / "prices.py").write_text(PRICES)
-    archiving = f"-Djobmanager.archive.fs.dir={folder}"
+    archiving = f"-Djobmanager.archive.fs.dir={directory}"
     ran = user.flow("run", archiving, "-m", "yarn-cluster", "-yjm", 768, "-ytm", 512, "prices.py")
     assert ran.returncode == 1 and "ValueError: -1 is no price" in ran.stderr, ran.stderr
     app = user.applications()[0]

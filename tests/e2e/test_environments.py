@@ -76,11 +76,11 @@ def session(hadoop: Hadoop) -> Iterator[Session]:
         hadoop.wait_for_state(session.application_id, *ENDED)
 
 
-def wheel(folder: Path, name: str, version: str, text: str) -> None:
+def wheel(directory: Path, name: str, version: str, text: str) -> None:
     """A wheel with one module."""
-    folder.mkdir(exist_ok=True)
+    directory.mkdir(exist_ok=True)
     info = f"{name}-{version}.dist-info"
-    with zipfile.ZipFile(folder / f"{name}-{version}-py3-none-any.whl", "w") as archive:
+    with zipfile.ZipFile(directory / f"{name}-{version}-py3-none-any.whl", "w") as archive:
         archive.writestr(f"{name}.py", text)
         archive.writestr(
             f"{info}/METADATA", f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"
@@ -212,9 +212,11 @@ def test_no_part_of_a_jobs_environment_is_left_on_the_nodes(session: Session) ->
     with zipfile.ZipFile(session.user.work / "words.zip", "w") as archive:
         archive.writestr("words.txt", "words")
     body = "return open('data/words.txt').read(), os.path.realpath('data')"
-    text, folder = eval(session.run(body, "-pyarch", session.user.work / "words.zip#data"))
+    text, directory = eval(session.run(body, "-pyarch", session.user.work / "words.zip#data"))
     assert text == "words"
     # Another job of the same TaskManager looks.
-    look = f"return os.path.exists({folder!r}), os.path.exists({folder.rpartition('/env')[0]!r})"
+    look = (
+        f"return os.path.exists({directory!r}), os.path.exists({directory.rpartition('/env')[0]!r})"
+    )
     left, _ = eval(session.run(look))
     assert not left

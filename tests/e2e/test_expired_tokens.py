@@ -48,7 +48,7 @@ def test_a_session_outlives_its_tokens(company: Company) -> None:
     ended_s = time.monotonic() + LIFE_S
     # 20 numbers a second: it ends when the tokens of the session's start have long ended.
     count = 20 * LIFE_S * 2
-    out = company.new_folder()
+    out = company.new_directory()
     with alice.start("flow", "run", "-yid", lasting, "counting.py", out, count) as running:
         wait_until(lambda: time.monotonic() > ended_s, "the first tokens end", 2 * LIFE_S)
         # HDFS asks for a token once a connection, so only a job that begins now is sure to fail.

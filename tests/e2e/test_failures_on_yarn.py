@@ -19,7 +19,7 @@ import pytest
 from deadline import DEADLINE_S
 from hadoop import Hadoop, User, wait_until
 
-from flowyarn.hadoop.application_directory import ApplicationFolder, JobManagerAddress, base_url
+from flowyarn.hadoop.application_directory import ApplicationDirectory, JobManagerAddress, base_url
 from flowyarn_engine.rpc.certificates import pinned_context
 
 SMALL = ("-jm", "768", "-tm", "512")
@@ -86,19 +86,19 @@ class Session:
         self.id = found.group()
 
     @property
-    def folder(self) -> ApplicationFolder:
+    def directory(self) -> ApplicationDirectory:
         """What it has on HDFS."""
         base = base_url(self.hadoop.default_fs, self.user.name)
-        return ApplicationFolder(self.hadoop.filesystem, base, self.id)
+        return ApplicationDirectory(self.hadoop.filesystem, base, self.id)
 
     @property
     def address(self) -> JobManagerAddress | None:
         """Where its JobManager is now."""
-        return self.folder.read_address()
+        return self.directory.read_address()
 
     def ask(self, path: str) -> Any:
         """An answer of its REST interface."""
-        address, credentials = self.address, self.folder.read_credentials()
+        address, credentials = self.address, self.directory.read_credentials()
         assert address is not None and credentials is not None
         token, authority = credentials
         headers = {"Authorization": f"Bearer {token}"}
@@ -110,7 +110,7 @@ class Session:
     def task_managers(self) -> dict[str, psutil.Process]:
         """The processes of TaskManagers that run, by their ids."""
         found = {}
-        for process in self.processes("yarn_task_manager"):
+        for process in self.processes("yarn.task_manager"):
             with suppress(psutil.Error, KeyError):  # the process is exiting
                 found[process.environ()["FLOW_TM_ID"]] = process
         return found

@@ -40,23 +40,23 @@ for _ in sys.stdin:
 
 
 @pytest.fixture
-def folder_url(hadoop: Hadoop, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+def directory_url(hadoop: Hadoop, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     monkeypatch.setenv("HADOOP_CONF_DIR", str(hadoop.conf_dir))
-    folder = f"{hadoop.default_fs}/tmp/{uuid.uuid4().hex}"
-    yield folder
-    for name in fs.names(folder):
-        fs.remove(fs.join(folder, name))
-    fs.remove(folder)
+    directory = f"{hadoop.default_fs}/tmp/{uuid.uuid4().hex}"
+    yield directory
+    for name in fs.names(directory):
+        fs.remove(fs.join(directory, name))
+    fs.remove(directory)
 
 
 @pytest.fixture
-def compacted_url(folder_url: str) -> str:
-    return folder_url
+def compacted_url(directory_url: str) -> str:
+    return directory_url
 
 
 @pytest.fixture
-def sink(folder_url: str) -> FileSink:
-    builder = FileSink.for_row_format(folder_url, Encoder.simple_string_encoder())
+def sink(directory_url: str) -> FileSink:
+    builder = FileSink.for_row_format(directory_url, Encoder.simple_string_encoder())
     return builder.with_bucket_assigner(BucketAssigner.base_path_bucket_assigner()).build()
 
 

@@ -33,12 +33,12 @@ root_only = pytest.mark.skipif(os.getuid() != 0, reason="needs root")
 @pytest.fixture(scope="module")
 def home() -> Iterator[Path]:
     """A cluster of one node that this module may stop."""
-    folder = scratch_directory() / "home"
+    directory = scratch_directory() / "home"
     try:
-        with running_cluster(folder, "--nodes", "1"):
-            yield folder
+        with running_cluster(directory, "--nodes", "1"):
+            yield directory
     finally:
-        shutil.rmtree(folder.parent)
+        shutil.rmtree(directory.parent)
 
 
 def status(home: Path) -> dict[str, Any]:
@@ -134,8 +134,8 @@ def test_stop_ends_containers_whose_node_manager_died(home: Path, tmp_path: Path
 
 def test_a_process_that_is_not_its_own_is_left_alone(tmp_path: Path) -> None:
     """A record may name the pid of a process that has long been another one's."""
-    for folder in ("run", "logs"):
-        (tmp_path / folder).mkdir()
+    for directory in ("run", "logs"):
+        (tmp_path / directory).mkdir()
     settings = {"nodes": 1, "ports": {}, "node_memory_mib": 1024, "hidden": []}
     (tmp_path / "cluster.json").write_text(json.dumps(settings))
     stranger = subprocess.Popen(["sleep", str(HOUR_S)])
@@ -200,15 +200,15 @@ def run_in_container(user: User, script: str, memory_mib: int = 400) -> dict[str
 def test_containers_see_nothing_of_this_machine(user: User) -> None:
     if not status(user.hadoop.conf_dir.parent)["isolated"]:
         pytest.skip("needs mount namespaces")
-    (user.folder / "tmp" / "of-the-client").touch()
+    (user.directory / "tmp" / "of-the-client").touch()
     script = "\n".join(
         [
             *(
-                f"echo {name}=$(ls -A {folder} 2>/dev/null | wc -l)"
-                for name, folder in (
+                f"echo {name}=$(ls -A {directory} 2>/dev/null | wc -l)"
+                for name, directory in (
                     ("checkout", CHECKOUT),
                     ("interpreter", sys.prefix),
-                    ("client", user.folder),
+                    ("client", user.directory),
                     ("libraries", f"{Path.home()}/.local/lib"),
                 )
             ),
@@ -299,7 +299,7 @@ def test_other_ports_of_a_running_cluster_are_refused(home: Path) -> None:
     assert "the cluster runs with other ports" in said
 
 
-def test_a_folder_of_something_else_is_refused(tmp_path: Path) -> None:
+def test_a_directory_of_something_else_is_refused(tmp_path: Path) -> None:
     (tmp_path / "thesis.tex").touch()
     assert "holds something else" in refused("start", "--home", tmp_path)
     assert [file.name for file in tmp_path.iterdir()] == ["thesis.tex"]

@@ -20,14 +20,14 @@ def company(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Company]:
 
 
 def test_submission_without_ticket_is_rejected(company: Company) -> None:
-    job = ("-m", "yarn-cluster", *JOB_SIZES, "counting.py", company.new_folder(), 1)
+    job = ("-m", "yarn-cluster", *JOB_SIZES, "counting.py", company.new_directory(), 1)
     result = company.alice.flow("run", *job, environ={"KRB5CCNAME": "FILE:/nonexistent"})
     assert result.returncode == 1
     assert "you have no Kerberos ticket" in result.stderr
 
 
 def test_per_job_cluster_writes_to_hdfs_and_survives_its_job_manager(company: Company) -> None:
-    alice, output, hadoop = company.alice, company.new_folder(), company.hadoop
+    alice, output, hadoop = company.alice, company.new_directory(), company.hadoop
     job = ("-m", "yarn-cluster", *JOB_SIZES, "counting.py", output, 300)
     with alice.start("flow", "run", *job) as client:
         assert client.stdout is not None

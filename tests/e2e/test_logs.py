@@ -280,11 +280,13 @@ def test_collected_logs_are_gone(session: Session, hadoop: Hadoop) -> None:
     """Last: it takes the logs away."""
     session.collected()
     number = int(session.id.rpartition("_")[2])
-    folder = f"/tmp/logs/{session.user.name}/bucket-logs-tfile/{number % 10_000:04d}/{session.id}"
+    directory = (
+        f"/tmp/logs/{session.user.name}/bucket-logs-tfile/{number % 10_000:04d}/{session.id}"
+    )
     files = hadoop.filesystem
-    assert files.exists(folder)
-    files.rm(folder, recursive=True)
+    assert files.exists(directory)
+    files.rm(directory, recursive=True)
     done = session.user.flow("logs", "-yid", session.id)
     assert (done.returncode, done.stdout) == (1, "")
     assert f"there are no logs of {session.id} any more" in done.stderr
-    assert folder in done.stderr
+    assert directory in done.stderr

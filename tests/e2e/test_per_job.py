@@ -80,12 +80,12 @@ env.execute("in the master")
 
 @pytest.fixture(scope="module")
 def path_without_java(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with all commands of this machine but that one."""
-    folder = Path(tmp_path_factory.mktemp("bin"))
+    """A directory with all commands of this machine but that one."""
+    directory = Path(tmp_path_factory.mktemp("bin"))
     for command in (*Path("/usr/bin").iterdir(), *Path("/bin").iterdir()):
-        if command.name != "java" and not (folder / command.name).exists():
-            (folder / command.name).symlink_to(command)
-    return folder
+        if command.name != "java" and not (directory / command.name).exists():
+            (directory / command.name).symlink_to(command)
+    return directory
 
 
 @pytest.fixture

@@ -48,11 +48,11 @@ class Session:
         self.user = user
         self.application_id = application_id
         self.job_id = job_id
-        folder = f"{hadoop.default_fs}/user/{user.name}/.flowyarn/{application_id}"
+        directory = f"{hadoop.default_fs}/user/{user.name}/.flowyarn/{application_id}"
         files = hadoop.filesystem
-        self.folder = folder
-        self.address = json.loads(files.cat_file(f"{folder}/jobmanager.json"))
-        self.token = files.cat_file(f"{folder}/credentials/token").decode()
+        self.directory = directory
+        self.address = json.loads(files.cat_file(f"{directory}/jobmanager.json"))
+        self.token = files.cat_file(f"{directory}/credentials/token").decode()
         work = Path(self.processes()[0].environ()["PWD"])
         self.secret = (work / "secret").read_text().strip()
         self.rest = _split(self.address["rest"].removeprefix("https://"))
@@ -305,17 +305,21 @@ def test_slots_refuse_who_does_not_know_the_secret(session: Session) -> None:
 def _connects(path: Path) -> bool:
     try:
         # The path as such is too long for a socket's address.
-        folder = os.open(path.parent, os.O_RDONLY)
+        directory = os.open(path.parent, os.O_RDONLY)
         with socket.socket(socket.AF_UNIX) as connection:
-            connection.connect(f"/proc/self/fd/{folder}/{path.name}")
+            connection.connect(f"/proc/self/fd/{directory}/{path.name}")
     except OSError:
         return False
     return True
 
 
-def test_unix_sockets_are_behind_folders_of_the_owners(session: Session) -> None:
-    folders = {Path(one.environ()["PWD"]) for one in session.processes()}
-    paths = [path for folder in folders for path in folder.glob("flowyarn-*/slot-*/data-*.sock")]
+def test_unix_sockets_are_behind_directories_of_the_owners(session: Session) -> None:
+    directories = {Path(one.environ()["PWD"]) for one in session.processes()}
+    paths = [
+        path
+        for directory in directories
+        for path in directory.glob("flowyarn-*/slot-*/data-*.sock")
+    ]
     assert len(paths) == 2, "each slot has one"
     for path in paths:
         assert _connects(path), "its owner may"
@@ -337,9 +341,9 @@ def _readable(paths: list[str]) -> list[str]:
 def test_no_file_with_a_secret_can_be_read_on_the_nodes(session: Session) -> None:
     secrets = {}
     for process in session.processes():
-        folder = Path(process.environ()["PWD"])
+        directory = Path(process.environ()["PWD"])
         for name in ("secret", ".skein.crt", ".skein.pem", "flow-conf.yaml"):
-            path = folder / name
+            path = directory / name
             if path.exists():
                 secrets[path.resolve()] = name
     assert "secret" in secrets.values()
@@ -368,9 +372,9 @@ def test_other_users_of_hdfs_read_nothing(session: Session, hadoop: Hadoop) -> N
         "print(filesystem(sys.argv[1]).cat_file(sys.argv[1]))"
     )
     for path in ("credentials/token", "credentials/authority.pem", "jobmanager.json", "../results"):
-        done = mallory.run("python", "-c", script, f"{session.folder}/{path}")
+        done = mallory.run("python", "-c", script, f"{session.directory}/{path}")
         assert done.returncode != 0
         assert session.token not in done.stdout + done.stderr
         assert "ermission" in done.stderr or "AccessControl" in done.stderr, done.stderr
     # Their own user reads them.
-    assert session.user.run("python", "-c", script, f"{session.folder}/jobmanager.json").stdout
+    assert session.user.run("python", "-c", script, f"{session.directory}/jobmanager.json").stdout

@@ -20,7 +20,7 @@ from hadoop import Hadoop, User, wait_until
 
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
-from flowyarn.hadoop.application_directory import ApplicationFolder, JobManagerAddress, base_url
+from flowyarn.hadoop.application_directory import ApplicationDirectory, JobManagerAddress, base_url
 from flowyarn.hadoop.hdfs import filesystem
 
 SIZES = ("-jm", "768", "-tm", "512", "-s", "2")
@@ -73,7 +73,7 @@ def stop_session(user: User, application_id: str) -> None:
 
 def address_of(user: User, application_id: str) -> JobManagerAddress:
     base = base_url(user.hadoop.default_fs, user.name)
-    address = ApplicationFolder(filesystem(base), base, application_id).read_address()
+    address = ApplicationDirectory(filesystem(base), base, application_id).read_address()
     assert address is not None
     return address
 
@@ -108,11 +108,11 @@ def alice(hadoop: Hadoop) -> User:
 
 @pytest.fixture(scope="module")
 def session(alice: User) -> Iterator[str]:
-    folder = alice.work / "data"
-    folder.mkdir(exist_ok=True)
-    (folder / "words.txt").write_text("to be or not")
+    directory = alice.work / "data"
+    directory.mkdir(exist_ok=True)
+    (directory / "words.txt").write_text("to be or not")
     (alice.work / "one ü.txt").write_text("1")
-    shipped = ("-t", folder, "-t", "one ü.txt")
+    shipped = ("-t", directory, "-t", "one ü.txt")
     application_id, ran = start_session(alice, "-n", 2, "-nm", "test", *shipped, LC_ALL="C")
     # What scripts look for is on standard output; the wait is on the other one.
     assert re.search(r"^JobManager Web Interface: http://\S+/proxy/\S+", ran.stdout, re.MULTILINE)
@@ -150,7 +150,7 @@ def test_later_commands_find_the_session(alice: User, session: str) -> None:
 @pytest.mark.parametrize("how", ["-yid", "-m yarn-cluster -yid", "-t yarn-session -D"])
 def test_a_session_by_its_id(alice: User, session: str, how: str) -> None:
     named = f"yarn.application.id={session}" if how.endswith("-D") else session
-    elsewhere = {"TMPDIR": "/nonexistent", "HOME": str(alice.folder / "home")}
+    elsewhere = {"TMPDIR": "/nonexistent", "HOME": str(alice.directory / "home")}
     ran = alice.flow("run", *how.split(), named, "squares.py", 3, environ=elsewhere)
     assert ran.returncode == 0, ran.stderr
     assert "14" in ran.stdout.splitlines()
@@ -245,7 +245,7 @@ def test_attaching_again_reads_commands(alice: User, session: str) -> None:
 
 
 def test_files_that_are_shipped(alice: User, session: str) -> None:
-    """A folder and a file, in the folder of every container; whatever they are called."""
+    """A directory and a file, in the directory of every container; whatever they are called."""
     [master] = alice.hadoop.processes(session, "flowyarn_engine.entrypoint.yarn.job_manager")
     there = Path(master.cwd())
     assert (there / "data" / "words.txt").read_text() == "to be or not"

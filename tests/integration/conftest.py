@@ -17,7 +17,7 @@ from kafka_server import KafkaServer
 from ports import free_port
 from run_directory import scratch_directory
 from server_pool import ServerPool
-from services import SearchServer, Service, service_folder
+from services import SearchServer, Service, service_directory
 from standalone import StandaloneCluster
 
 from flowyarn.datastream import DataStream, StreamExecutionEnvironment
@@ -50,7 +50,7 @@ def _starter() -> Iterator[Callable[..., StandaloneCluster]]:
             cluster = StandaloneCluster(task_managers, slots, options)
             started.append(cluster)
             # Clients find the cluster's secret there.
-            patch.setenv("FLOW_CONF_DIR", str(cluster.folder / "conf"))
+            patch.setenv("FLOW_CONF_DIR", str(cluster.directory / "conf"))
             return cluster
 
         yield start
@@ -64,14 +64,14 @@ class Everywhere:
     A program takes an environment and gives the stream whose records are compared.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.rest_port = free_port()
-        (folder / "conf").mkdir(parents=True)
-        (folder / "conf" / "flow-conf.yaml").write_text(
+        (directory / "conf").mkdir(parents=True)
+        (directory / "conf" / "flow-conf.yaml").write_text(
             f"jobmanager.rpc.port: {free_port()}\nrest.port: {self.rest_port}\n"
             "taskmanager.numberOfTaskSlots: 1\n"
-            f"security.internal.secret-file: {folder}/secret\n"
+            f"security.internal.secret-file: {directory}/secret\n"
         )
 
     def start(self) -> None:
@@ -82,11 +82,13 @@ class Everywhere:
     def stop(self) -> None:
         self.script("taskmanager", "stop-all")
         self.script("jobmanager", "stop-all")
-        shutil.rmtree(self.folder)
+        shutil.rmtree(self.directory)
 
     def script(self, name: str, action: str) -> None:
-        folders = {f"FLOW_{one}_DIR": str(self.folder / one.lower()) for one in ("CONF", "LOG")}
-        environ = {**os.environ, **folders, "FLOW_PID_DIR": str(self.folder)}
+        directories = {
+            f"FLOW_{one}_DIR": str(self.directory / one.lower()) for one in ("CONF", "LOG")
+        }
+        environ = {**os.environ, **directories, "FLOW_PID_DIR": str(self.directory)}
         command = [str(SCRIPTS / f"{name}.sh"), action]
         done = subprocess.run(
             command, env=environ, capture_output=True, text=True, timeout=DEADLINE_S
@@ -133,7 +135,7 @@ def everywhere() -> Iterator[Everywhere]:
     """Where the same programs must give the same records."""
     cluster = Everywhere(scratch_directory())
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("FLOW_CONF_DIR", str(cluster.folder / "conf"))
+        patch.setenv("FLOW_CONF_DIR", str(cluster.directory / "conf"))
         try:
             cluster.start()
             yield cluster
@@ -203,7 +205,7 @@ def postgresql(server_pool: ServerPool) -> DatabaseServer:
 def realm() -> Iterator[Path]:
     """The directory of a Kerberos realm; see scripts/services.d/kerberos.sh."""
     with Service.running("kerberos") as server:
-        yield server.folder / "data"
+        yield server.directory / "data"
 
 
 @pytest.fixture(params=["mariadb", "postgresql"])
@@ -236,6 +238,6 @@ def bucket() -> Iterator[str]:
 @pytest.fixture
 def server_directory() -> Iterator[Path]:
     """A directory in which a test server, which runs as another user, can create files."""
-    with service_folder() as path:
+    with service_directory() as path:
         path.chmod(0o777)
         yield path

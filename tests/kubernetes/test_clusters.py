@@ -33,15 +33,15 @@ env.execute("numbers")
 NO_RESTART = "-Drestart-strategy.type=none"
 
 
-def program(folder: Path, work: str = "pass", count: int = 100, out: str = "/tmp/out") -> str:
+def program(directory: Path, work: str = "pass", count: int = 100, out: str = "/tmp/out") -> str:
     """A job that writes numbers, doing something for each."""
-    path = folder / "count_numbers.py"
+    path = directory / "count_numbers.py"
     path.write_text(PROGRAM.format(work=work, count=count, out=out))
     return str(path)
 
 
 def written(out: Path) -> list[int]:
-    """The numbers in a file, or in all files of a folder."""
+    """The numbers in a file, or in all files of a directory."""
     files = [file for file in [out, *out.rglob("*")] if file.is_file()]
     return sorted(int(line) for file in files for line in file.read_text().splitlines())
 
@@ -71,17 +71,17 @@ def test_a_session_runs_jobs_and_is_gone_when_it_is_told_to(kubernetes: Kubernet
 @pytest.mark.parametrize("replicas", [1, 2])
 def test_nothing_is_lost_whichever_pod_is_deleted(kubernetes: Kubernetes, replicas: int) -> None:
     count = 4000
-    folder = kubernetes.shared
+    directory = kubernetes.shared
     storage = {
-        "high__availability_storageDir": str(folder / "jobs"),
-        "execution_checkpointing_dir": str(folder / "checkpoints"),
+        "high__availability_storageDir": str(directory / "jobs"),
+        "execution_checkpointing_dir": str(directory / "checkpoints"),
     }
     if replicas > 1:
         storage["high__availability_type"] = "kubernetes"
         storage["kubernetes_jobmanager_replicas"] = str(replicas)
     assert kubernetes.session(**storage).returncode == 0
-    out = folder / "out"
-    path = program(folder, "time.sleep(0.005)", count, str(out))
+    out = directory / "out"
+    path = program(directory, "time.sleep(0.005)", count, str(out))
     options = kubernetes.options()
     client = subprocess.Popen(
         [

@@ -28,7 +28,7 @@ from flowyarn.errors import FlowyarnError, SqlError
 from flowyarn.records.data_types import DataType, DataTypes, RowType
 from flowyarn.table import StreamTableEnvironment
 from flowyarn.table.binder.tables import with_schema
-from flowyarn.table.plan.ordering import Latest
+from flowyarn.table.plan.ordering import ChangelogNormalize
 from flowyarn.table.plan.relations import Relation, StreamScan
 from flowyarn.table.schema import Schema
 from flowyarn.table.session.catalogs import View
@@ -112,7 +112,7 @@ def add_source(tables: StreamTableEnvironment, step: Step) -> None:
     relation: Relation = StreamScan(stream, fields, kinds != {RowKind.INSERT})
     if kinds != {RowKind.INSERT} and schema.primary_key and RowKind.UPDATE_BEFORE not in kinds:
         keys = tuple([relation.names.index(one) for one in schema.primary_key])
-        relation = Latest(relation, keys)
+        relation = ChangelogNormalize(relation, keys)
     made = with_schema(
         relation, schema.columns, schema.watermark, tables._catalogs, SqlText(text), each_row=True
     )

@@ -39,7 +39,7 @@ from flowyarn.table import (
     TableSink,
     connectors,
 )
-from flowyarn.table.connectors.base import Accepts, Connector
+from flowyarn.table.connectors.base import Connector, SinkChangelogMode
 from flowyarn.testing import CollectSink
 from flowyarn.util.java_names import no_jvm
 
@@ -85,8 +85,8 @@ class TestSink(Connector):
     name = "test-sink"
     sink = CollectSink()
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
-        return Accepts.CHANGES
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
+        return SinkChangelogMode.CHANGES
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         return rows.sink_to(self.sink)
@@ -201,7 +201,7 @@ def only_for_tests(minor: int) -> dict[str, types.ModuleType]:
 
 
 class Finder(importlib.abc.MetaPathFinder, importlib.abc.Loader):
-    """Finds tests and examples in their folder, everything else of PyFlink's in flowyarn."""
+    """Finds tests and examples in their directory, everything else of PyFlink's in flowyarn."""
 
     def __init__(self, root: Path) -> None:
         self.root = root

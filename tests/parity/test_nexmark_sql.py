@@ -182,7 +182,7 @@ def rows(rng: random.Random) -> dict[str, pa.Table]:
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     made = tmp_path_factory.mktemp("nexmark")
     for name, table in rows(random.Random(5)).items():
         pq.write_table(table, made / f"{name}.parquet")
@@ -190,10 +190,10 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def database(folder: Path) -> duckdb.DuckDBPyConnection:
+def database(directory: Path) -> duckdb.DuckDBPyConnection:
     made = duckdb.connect()
     for name in TABLES:
-        made.execute(f"CREATE VIEW {name} AS SELECT * FROM '{folder}/{name}.parquet'")
+        made.execute(f"CREATE VIEW {name} AS SELECT * FROM '{directory}/{name}.parquet'")
     made.execute(
         "CREATE MACRO DATE_FORMAT(t, f) AS CASE WHEN f = 'HH:mm' "
         "THEN strftime(t, '%H:%M') ELSE strftime(t, '%Y-%m-%d') END"
@@ -204,7 +204,7 @@ def database(folder: Path) -> duckdb.DuckDBPyConnection:
 
 
 @pytest.fixture(scope="module", params=["streaming", "batch"])
-def tables(folder: Path, request: pytest.FixtureRequest) -> TableEnvironment:
+def tables(directory: Path, request: pytest.FixtureRequest) -> TableEnvironment:
     settings = EnvironmentSettings.in_streaming_mode()
     if request.param == "batch":
         settings = EnvironmentSettings.in_batch_mode()
@@ -216,7 +216,7 @@ def tables(folder: Path, request: pytest.FixtureRequest) -> TableEnvironment:
         made.execute_sql(
             f"CREATE TABLE {name} ({columns}, dateTime TIMESTAMP(3), WATERMARK FOR dateTime AS "
             f"dateTime) WITH ('connector' = 'filesystem', 'format' = 'parquet', "
-            f"'path' = '{folder}/{name}.parquet')"
+            f"'path' = '{directory}/{name}.parquet')"
         )
     return made
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from flowyarn.common.job_status import JobStatus
 from flowyarn.datastream.externalized_checkpoint_retention import ExternalizedCheckpointRetention
-from flowyarn_engine.checkpoint.messages import MakeFolder, Published, SavepointEnded
+from flowyarn_engine.checkpoint.messages import MakeDirectory, Published, SavepointEnded
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
 from flowyarn_engine.jobmanager.control import control_plane as cp
 from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
@@ -56,7 +56,7 @@ class CheckpointProperties:
     def __init__(self, world: World) -> None:
         self.world = world
         self.records = {job_id: Record() for job_id in world.storages}
-        #: Wishes for savepoints that are not answered, and jobs that were to end with one.
+        #: DesiredState for savepoints that are not answered, and jobs that were to end with one.
         self.asked: set[str] = set()
         self.stopped: set[str] = set()
         #: By attempt: its job, and where it was deployed.
@@ -66,7 +66,7 @@ class CheckpointProperties:
 
     def before(self, event: cp.Event) -> None:
         """An event is about to be handled."""
-        if not isinstance(event, cp.StorageSaid):
+        if not isinstance(event, cp.StorageResult):
             return
         record, answer = self.records[event.job_id], event.answer
         if isinstance(answer, sm.StorageOpened):
@@ -113,7 +113,7 @@ class CheckpointProperties:
             case sm.OpenStorage():
                 require(action.run > record.run, f"run {action.run} of job {job_id} begins again")
                 record.run, record.opened = action.run, False
-            case MakeFolder():
+            case MakeDirectory():
                 checkpoint_id = action.checkpoint_id
                 require(
                     record.pending is None,

@@ -55,8 +55,8 @@ class Coordinators:
             case "operator_event":  # it answers
                 event = message.operator_event
                 world.later(world.rng.randrange(300), world.post, cp.CoordinatorSent(event))
-            case "cut_coordinators":
-                cut = message.cut_coordinators
+            case "snapshot_coordinators":
+                cut = message.snapshot_coordinators
                 for operator_id in cut.operator_ids:
                     world.later(world.rng.randrange(50), self._cut, cut.checkpoint_id, operator_id)
             case "commit":
@@ -90,7 +90,7 @@ class Coordinators:
 
     def _say(self, message: pb.FromSlot) -> None:
         if self.alive:
-            self.world.post(cp.CoordinatorsSaid(self.job_id, message, self.world.now))
+            self.world.post(cp.CoordinatorNotification(self.job_id, message, self.world.now))
 
     def _started(self) -> None:
         self.ready = True

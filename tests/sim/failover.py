@@ -104,7 +104,9 @@ class FailoverWorld(World):
         record = self.checkpoint_properties.records.get(job_id)
         if record is not None:
             record.run, record.opened, record.pending, record.closed = 0, False, None, False
-            record.newest_id = max(self.storages[job_id].folders, default=0)  # others never were
+            record.newest_id = max(
+                self.storages[job_id].directories, default=0
+            )  # others never were
             self.checkpoint_properties.stopped.discard(job_id)
         if self.cancel_asked.pop(job_id, None) is not None:
             self.later(self.rng.randrange(1_000), self.ask_cancel, self.jobs[job_id])

@@ -51,7 +51,7 @@ from flowyarn_engine.jobmanager.resourcemanager.workers import (
 )
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.commands import StartTimer
-from flowyarn_engine.rpc.heartbeat import Heard, HeartbeatMonitor
+from flowyarn_engine.rpc.heartbeat import HeartbeatMonitor, HeartbeatReceived
 from flowyarn_engine.taskmanager import slots
 from flowyarn_engine.taskmanager.slots import TaskSlot, TaskSlotState, TaskSlotTable
 
@@ -398,7 +398,7 @@ def silence_is_never_noticed(original: Any, self: Any, timeout_ms: int) -> None:
     original(self, 10**9)
 
 
-deaf("signs_of_life_are_not_taken", HeartbeatMonitor, Heard)
+deaf("signs_of_life_are_not_taken", HeartbeatMonitor, HeartbeatReceived)
 
 
 # ------------------------------------------------------------------------- slots of TaskManagers

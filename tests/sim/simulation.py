@@ -190,7 +190,7 @@ class World:
             self.later(job.submit_ms, self.submit, job)
             if job.cancel_ms is not None:
                 self.later(job.cancel_ms, self.ask_cancel, job)
-            for at_ms, wish in job.wishes:
+            for at_ms, wish in job.desired_state:
                 self.later(at_ms, self.wish, job, wish)
         self.later(self.rng.randrange(1, 3_000), self.misfortune)
         # Simulated jobs are small. Half of them are deployed in parts, as large ones are.

@@ -42,13 +42,13 @@ class Storage:
 
     Attributes:
         published: those that are complete, and not removed.
-        savepoints: copies of them, by folder: nobody removes those.
+        savepoints: copies of them, by directory: nobody removes those.
         committed: those of them that are marked so.
         results: what sinks had prepared for any that ever was complete.
         refused: the job was told that it cannot run.
         unfinished: sinks were kept from their last work when the job ended.
         alive: its JobManager is.
-        folders: of all checkpoints that ever had one, by id.
+        directories: of all checkpoints that ever had one, by id.
     """
 
     def __init__(self, world: World, job: Job) -> None:
@@ -65,7 +65,7 @@ class Storage:
             self.results.update(results_of(of_sinks))
         self.refused = self.unfinished = False
         self.alive = True
-        self.folders: set[int] = set()
+        self.directories: set[int] = set()
         self._busy_until_ms = 0
         self._answered_ms = 0
 
@@ -89,27 +89,27 @@ class Storage:
         match action:
             case sm.OpenStorage():
                 self._open(action.run)
-            case msg.MakeFolder():
+            case msg.MakeDirectory():
                 checkpoint_id = action.checkpoint_id
                 if self._fails():
-                    self._answer(msg.Declined(checkpoint_id, "no folder", now))
+                    self._answer(msg.Declined(checkpoint_id, "no directory", now))
                 else:
-                    self.folders.add(checkpoint_id)
-                    self._answer(msg.FolderMade(checkpoint_id))
+                    self.directories.add(checkpoint_id)
+                    self._answer(msg.DirectoryCreated(checkpoint_id))
             case sm.PublishMetadata():
                 checkpoint_id = action.checkpoint_id
                 if self._fails():
                     self._answer(msg.NotPublished(checkpoint_id, "disk full", now))
                 else:
-                    if action.savepoint is not None and action.savepoint.folder:
-                        self.savepoints[action.savepoint.folder] = action.metadata
+                    if action.savepoint is not None and action.savepoint.directory:
+                        self.savepoints[action.savepoint.directory] = action.metadata
                     self._publish(action.metadata)
                     if self.world.faulty() and self.world.rng.random() < 0.3:
                         self.world.strike(self.job_id)
                         self._answered_ms = now + self.world.rng.randrange(500)
                     self._answer(msg.Published(checkpoint_id, now))
             case sm.DiscardSavepoint():
-                self.savepoints.pop(action.folder, None)
+                self.savepoints.pop(action.directory, None)
             case sm.MarkCommitted():
                 self.committed.add(action.checkpoint_id)
             case msg.Sweep():
@@ -132,7 +132,7 @@ class Storage:
         if newest is not None:
             committed = newest.checkpoint_id in self.committed
             state = sm.RestoredState(newest, "/chk", committed)
-        next_id = max([*self.folders, newest.checkpoint_id if newest else 0]) + 1
+        next_id = max([*self.directories, newest.checkpoint_id if newest else 0]) + 1
         self._answer(sm.StorageOpened(run, state, next_id))
 
     def _publish(self, metadata: CheckpointMetadata) -> None:
@@ -151,7 +151,7 @@ class Storage:
         world = self.world
         late_ms = world.rng.choice((0, 1, 50, 300))
         self._answered_ms = max(self._answered_ms, world.now + late_ms)
-        said = partial(cp.StorageSaid, self.job_id, answer)
+        said = partial(cp.StorageResult, self.job_id, answer)
         world.at(self._answered_ms, lambda: world.post(said(world.now)) if self.alive else None)
 
 

@@ -64,7 +64,7 @@ class World:
         self.complete: set[str] = set()
         #: How many jobs were to end with a savepoint, and have one.
         self.stopped = 0
-        #: By folder: who was asked for it, and what he answered.
+        #: By directory: who was asked for it, and what he answered.
         self.savepoints: dict[str, tuple[Leader, str]] = {}
         #: Jobs that have a result. It is written before anything is deleted: then a job is not
         #: started again.
@@ -111,7 +111,7 @@ class World:
     def start_job(self) -> None:
         """Somebody starts the program, perhaps from a savepoint."""
         self.jobs += 1
-        self.folder = f"/checkpoints/{self.jobs}"
+        self.directory = f"/checkpoints/{self.jobs}"
         self.leaders.append(Leader(self, len(self.leaders) + 1))
         failures, self.files.failures = self.files.failures, 0
         self.leaders[-1].store.submit()
@@ -122,7 +122,7 @@ class World:
         """A job that was stopped with a savepoint goes on from it as another one."""
         if leader.job != self.jobs or self.finished is not None:
             return  # another leader has said so
-        assert self.folder not in self.files.tree, "files are left"
+        assert self.directory not in self.files.tree, "files are left"
         if self.savepoint:
             self.start_job()
         else:
@@ -163,11 +163,11 @@ class World:
         self.leaders.append(Leader(self, old.epoch + 1))
         self.later(self.rng.randrange(1, 50), self.leaders[-1].restart)
 
-    def ask_savepoint(self, folder: str) -> None:
+    def ask_savepoint(self, directory: str) -> None:
         if self.leaders[-1].core is not None:
-            self.savepoints[folder] = (self.leaders[-1], "")
-            savepoint = msg.Savepoint(folder, folder, stop=self.rng.random() < 0.5)
-            self.leaders[-1].post(msg.Asked(savepoint, 0))
+            self.savepoints[directory] = (self.leaders[-1], "")
+            savepoint = msg.Savepoint(directory, directory, stop=self.rng.random() < 0.5)
+            self.leaders[-1].post(msg.SavepointRequested(savepoint, 0))
 
     # ---------------------------------------------------------------- the truth
 
@@ -178,13 +178,13 @@ class World:
         for operator in content.operators:
             for subtask in operator.subtasks if operator.id == Reader.kind else ():
                 for section in subtask.sections:
-                    folder = f"{self.folder}/chk-{content.checkpoint_id}"
-                    state = json.loads(self.files.tree[f"{folder}/{section.file}"] or b"")
+                    directory = f"{self.directory}/chk-{content.checkpoint_id}"
+                    state = json.loads(self.files.tree[f"{directory}/{section.file}"] or b"")
                     owners.update(number for number, _ in state)
         assert all(times == 1 for times in owners.values()), "a split has two owners"
         for section in [one for o in content.operators for s in o.subtasks for one in s.sections]:
-            own = f"{self.folder}/chk-{content.checkpoint_id}/{section.file}"
-            for file in [f"{self.folder}/{SHARED}/{one}" for one in section.shared] or [own]:
+            own = f"{self.directory}/chk-{content.checkpoint_id}/{section.file}"
+            for file in [f"{self.directory}/{SHARED}/{one}" for one in section.shared] or [own]:
                 assert file in self.files.tree, f"{file} is in a complete checkpoint, but not there"
         self.complete.update(committables(content))
 
@@ -203,10 +203,10 @@ class World:
                 del self.prepared[name]
 
     def answer(self, command: msg.SavepointEnded) -> None:
-        folder = command.savepoint.folder
-        leader, answer = self.savepoints[folder]
+        directory = command.savepoint.directory
+        leader, answer = self.savepoints[directory]
         assert not answer, "a savepoint was answered twice"
-        self.savepoints[folder] = (leader, command.failure or "complete")
+        self.savepoints[directory] = (leader, command.failure or "complete")
         self.stopped += command.savepoint.stop and not command.failure
 
     def check_end(self, leader: Leader) -> None:
@@ -222,10 +222,12 @@ class World:
         assert not left, f"neither committed nor cleaned up: {left}"
         assert self.has_failed or self.jobs == self.stopped + 1, "a job did not stop"
         assert self.has_failed or len(self.printed) == len(rows), "results are printed again"
-        for folder, (asked, answer) in self.savepoints.items():
-            assert answer or asked is not leader, f"nobody heard of {folder}"
+        for directory, (asked, answer) in self.savepoints.items():
+            assert answer or asked is not leader, f"nobody heard of {directory}"
             if answer == "complete":
-                content = metadata.read(self.files.tree[f"{folder}/_metadata"] or b"", folder)
+                content = metadata.read(self.files.tree[f"{directory}/_metadata"] or b"", directory)
                 subtasks = [subtask for one in content.operators for subtask in one.subtasks]
                 for section in [section for one in subtasks for section in one.sections]:
-                    assert f"{folder}/{section.file}" in self.files.tree, "a savepoint is not whole"
+                    assert f"{directory}/{section.file}" in self.files.tree, (
+                        "a savepoint is not whole"
+                    )

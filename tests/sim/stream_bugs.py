@@ -15,11 +15,11 @@ from flowyarn_engine.checkpoint import messages as msg
 from flowyarn_engine.checkpoint import metadata_pb2 as pb
 from flowyarn_engine.checkpoint.aligner import Aligner
 from flowyarn_engine.checkpoint.coordinator import CheckpointCoordinator
-from flowyarn_engine.checkpoint.savepoint_directory import SavepointFolder
+from flowyarn_engine.checkpoint.savepoint_directory import SavepointDirectory
 from flowyarn_engine.checkpoint.shared import StoredFiles
 from flowyarn_engine.checkpoint.store import CheckpointStore
 from tests.sim import planted_bugs, stream_leader
-from tests.sim.stream_files import FOLDER, ModelFiles
+from tests.sim.stream_files import DIRECTORY, ModelFiles
 from tests.sim.stream_leader import Host, Leader
 from tests.sim.stream_tasks import Counter, Reader, Sink, Task
 
@@ -89,11 +89,11 @@ def a_job_is_restored_while_a_checkpoint_is_being_published(
 
 
 @plant(ModelFiles, "missing")
-def the_store_makes_the_leaders_folder(original: Any, self: ModelFiles, path: str) -> None:
-    self.tree[path] = FOLDER
+def the_store_makes_the_leaders_directory(original: Any, self: ModelFiles, path: str) -> None:
+    self.tree[path] = DIRECTORY
 
 
-@plant(CheckpointStore, "make_folder")
+@plant(CheckpointStore, "make_directory")
 def a_checkpoint_is_deleted_before_the_next_is_published(
     original: Any, self: CheckpointStore, checkpoint_id: int
 ) -> None:
@@ -108,9 +108,9 @@ def files_of_a_checkpoint_that_was_given_up_are_taken_for_stored(
     return original(self, checkpoint_id, max(self._stored), names)
 
 
-@plant(SavepointFolder, "write")
+@plant(SavepointDirectory, "write")
 def a_savepoint_refers_to_files_of_the_job(
-    original: Any, self: SavepointFolder, source: Any, checkpoint: str, content: bytes
+    original: Any, self: SavepointDirectory, source: Any, checkpoint: str, content: bytes
 ) -> None:
     self._files.create(f"{self.path}/_metadata", content)
 

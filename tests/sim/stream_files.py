@@ -1,6 +1,7 @@
 """A file system that fails, fails though it has done it, or does it after it has failed.
 
-It has HDFS's rules: `rename` replaces nothing, nothing but `make_folders` makes what is missing.
+It has HDFS's rules: `rename` replaces nothing, nothing but `make_directories` makes what is
+missing.
 """
 
 from __future__ import annotations
@@ -16,8 +17,8 @@ from flowyarn.errors import OutputError
 if TYPE_CHECKING:
     from tests.sim.stream import World
 
-#: What a folder has in place of content.
-FOLDER = None
+#: What a directory has in place of content.
+DIRECTORY = None
 
 
 def parent(path: str) -> str:
@@ -63,7 +64,7 @@ class ModelFiles:
         self.world = world
         self.published = published
         self.failures = world.rng.choice((0, 0.02, 0.1, 0.2))
-        self.tree: dict[str, bytes | None] = {"": FOLDER}
+        self.tree: dict[str, bytes | None] = {"": DIRECTORY}
 
     def attempt(self, method: Callable[..., Any], *args: Any) -> None:
         """Do what nobody waits for any more."""
@@ -84,13 +85,13 @@ class ModelFiles:
         self.tree[path] = content
 
     @unreliable
-    def make_folder(self, path: str) -> None:
-        self._put(path, FOLDER)
+    def make_directory(self, path: str) -> None:
+        self._put(path, DIRECTORY)
 
     @unreliable
-    def make_folders(self, path: str, mode: int | None = None) -> None:
+    def make_directories(self, path: str, mode: int | None = None) -> None:
         while path not in self.tree:
-            self.tree[path] = FOLDER
+            self.tree[path] = DIRECTORY
             path = parent(path)
 
     @unreliable
@@ -108,7 +109,7 @@ class ModelFiles:
         if target.endswith("/_metadata") and "/chk-" in target:
             self.published(source, self.tree[target] or b"")
 
-    def set_aside(self, path: str, target: str) -> None:
+    def move_away(self, path: str, target: str) -> None:
         self.rename(path, target)
 
     @unreliable

@@ -19,9 +19,9 @@ from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint import metadata_pb2 as pb
 from flowyarn_engine.checkpoint.coordinator import CheckpointCoordinator
 from flowyarn_engine.checkpoint.retained import next_id, to_restore
-from flowyarn_engine.checkpoint.savepoint_directory import SavepointFolder
+from flowyarn_engine.checkpoint.savepoint_directory import SavepointDirectory
 from flowyarn_engine.checkpoint.shared import SHARED, needed_by
-from flowyarn_engine.checkpoint.state_assignment import Placement, place
+from flowyarn_engine.checkpoint.state_assignment import TaskStateAssignment, place
 from flowyarn_engine.checkpoint.store import CheckpointStore, NotLeaderError
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer
 from tests.sim.stream_tasks import MAX_PARALLELISM, Barrier, Channel, Counter, Reader, Sink, Task
@@ -58,7 +58,7 @@ class Host:
         if operator_id == SPLITS:
             self.after_checkpoint = checkpoint_id
         state = json.dumps(self.splits if operator_id == SPLITS else self.commits).encode()
-        self.up.send(self.leader.post, msg.CoordinatorCut(checkpoint_id, operator_id, state))
+        self.up.send(self.leader.post, msg.CoordinatorSnapshot(checkpoint_id, operator_id, state))
 
     def commit(self, names: list[str]) -> None:
         self.commits += names
@@ -91,7 +91,7 @@ class Leader:
         self.run = 0
         self.alive = True
         self.ending = False
-        self.store = CheckpointStore(world.files, world.folder, epoch)
+        self.store = CheckpointStore(world.files, world.directory, epoch)
         self.core: CheckpointCoordinator | None = None
         self.tasks: list[Task] = []
         self.host: Host = Host(self, [], [])
@@ -192,7 +192,7 @@ class Leader:
     def stage(
         self, kind: type[Task], parallelism: int, before: pb.OperatorMetadata | None
     ) -> list[Task]:
-        begins: list[Placement | None] = [None] * parallelism
+        begins: list[TaskStateAssignment | None] = [None] * parallelism
         if before is not None:
             begins = [*place(before, parallelism)]
         return [kind(self, index, parallelism, begins[index]) for index in range(parallelism)]
@@ -227,9 +227,9 @@ class Leader:
                 self.world.later(command.delay_ms, self.timer_fired, self.timer)
             case StopTimer():
                 self.timer += 1
-            case msg.MakeFolder():
-                self.io(self.make_folder, command)
-            case msg.CutCoordinators():
+            case msg.MakeDirectory():
+                self.io(self.make_directory, command)
+            case msg.SnapshotCoordinators():
                 for operator_id in command.operator_ids:
                     self.host.down.send(self.host.cut, command.checkpoint_id, operator_id)
             case msg.Trigger():
@@ -253,7 +253,7 @@ class Leader:
                     self.io(self.attempt, self.savepoint(command.savepoint).discard)
             case msg.EndJob():
                 stopped = command.savepoint is not None and command.savepoint.stop
-                self.last_savepoint = command.savepoint.folder if stopped else ""
+                self.last_savepoint = command.savepoint.directory if stopped else ""
                 for task in self.tasks:
                     task.alive = False
                 self.tasks, self.ending = [], True
@@ -271,8 +271,8 @@ class Leader:
         if completed:
             self.host.down.send(self.host.commit, self.committables[checkpoint_id])
 
-    def savepoint(self, savepoint: msg.Savepoint) -> SavepointFolder:
-        return SavepointFolder(self.world.files, savepoint.folder, copies_max=1)
+    def savepoint(self, savepoint: msg.Savepoint) -> SavepointDirectory:
+        return SavepointDirectory(self.world.files, savepoint.directory, copies_max=1)
 
     # ---------------------------------------------------------------- the store's thread
 
@@ -289,15 +289,15 @@ class Leader:
         except OutputError:
             pass  # the next time does it
 
-    def make_folder(self, command: msg.MakeFolder) -> None:
+    def make_directory(self, command: msg.MakeDirectory) -> None:
         try:
-            self.store.make_folder(command.checkpoint_id)
+            self.store.make_directory(command.checkpoint_id)
             if command.savepoint:
                 self.savepoint(command.savepoint).make()
         except OutputError as error:
             self.post(msg.Declined(command.checkpoint_id, str(error), 0))
         else:
-            self.post(msg.FolderMade(command.checkpoint_id))
+            self.post(msg.DirectoryCreated(command.checkpoint_id))
 
     def content(self, command: msg.Publish) -> pb.CheckpointMetadata:
         content = pb.CheckpointMetadata(checkpoint_id=command.checkpoint_id)
@@ -313,8 +313,8 @@ class Leader:
         checkpoint_id = command.checkpoint_id
         try:
             if command.savepoint:
-                folder, files = self.savepoint(command.savepoint), self.world.files
-                folder.write(files, self.store.path(checkpoint_id), data)
+                directory, files = self.savepoint(command.savepoint), self.world.files
+                directory.write(files, self.store.path(checkpoint_id), data)
             self.store.publish(checkpoint_id, data)
         except OutputError:
             self.settle_later(checkpoint_id)
@@ -339,10 +339,10 @@ class Leader:
     def sweep(self, newest: int) -> None:
         """Delete what is superfluous; what is left is needed."""
         self.store.sweep(newest)
-        folder, tree = self.world.folder, self.world.files.tree
-        shared = f"{folder}/{SHARED}/"
+        directory, tree = self.world.directory, self.world.files.tree
+        shared = f"{directory}/{SHARED}/"
         left = {one.removeprefix(shared) for one in tree if one.startswith(shared)}
-        complete = [tree[one] for one in tree if fnmatch(one, f"{folder}/chk-*/_metadata")]
+        complete = [tree[one] for one in tree if fnmatch(one, f"{directory}/chk-*/_metadata")]
         needed = {name for content in complete for name in needed_by(metadata.read(content, ""))}
         assert needed <= left, "shared files are gone that a checkpoint needs"
         if self is self.world.leaders[-1]:

@@ -15,7 +15,7 @@ from flowyarn_engine.checkpoint import aligner as aligning
 from flowyarn_engine.checkpoint import metadata_pb2 as pb
 from flowyarn_engine.checkpoint.messages import Acknowledged, Declined
 from flowyarn_engine.checkpoint.shared import SHARED, StoredFiles, name_of
-from flowyarn_engine.checkpoint.state_assignment import Placement
+from flowyarn_engine.checkpoint.state_assignment import TaskStateAssignment
 from flowyarn_engine.keys.groups import key_group_range, subtask_for_key_group
 
 if TYPE_CHECKING:
@@ -48,7 +48,9 @@ class Task:
 
     kind = ""
 
-    def __init__(self, leader: Leader, index: int, parallelism: int, begins: Placement | None):
+    def __init__(
+        self, leader: Leader, index: int, parallelism: int, begins: TaskStateAssignment | None
+    ):
         self.leader = leader
         self.world = leader.world
         self.index = index
@@ -136,7 +138,7 @@ class Task:
                     self.blocked.add(command.channel)
                 case aligning.Unblock():
                     self.blocked.difference_update(command.channels)
-                case aligning.Cut():
+                case aligning.TakeSnapshot():
                     self.prepare_barrier(command.checkpoint_id)
                 case aligning.Decline():
                     raise AssertionError("an input ended though tasks stay until the end")
@@ -171,12 +173,12 @@ class Task:
             answer = Acknowledged(checkpoint_id, self.attempt_id, snapshot, 0)
         self.up.send(self.leader.post, answer)
 
-    def store(self, folder: str, snapshot: pb.SubtaskMetadata, state: Any) -> None:
+    def store(self, directory: str, snapshot: pb.SubtaskMetadata, state: Any) -> None:
         name = f"{self.attempt_id}.state"
         for section in snapshot.sections:
             section.file, section.entries = name, len(state)
         if snapshot.sections:
-            self.world.files.create(f"{folder}/{name}", json.dumps(state).encode())
+            self.world.files.create(f"{directory}/{name}", json.dumps(state).encode())
 
     def hold_still(self, holds_still: bool) -> None:
         self.holds_still = holds_still
@@ -189,7 +191,7 @@ class Task:
 
     # ---------------------------------------------------------------- what tasks differ in
 
-    def restore(self, begins: Placement | None) -> None:
+    def restore(self, begins: TaskStateAssignment | None) -> None:
         """Begin with what the checkpoint has; None: anew."""
 
     def process(self, record: Any) -> None:
@@ -205,7 +207,7 @@ class Reader(Task):
 
     kind = "read"
 
-    def restore(self, begins: Placement | None) -> None:
+    def restore(self, begins: TaskStateAssignment | None) -> None:
         self.splits: list[list[int]] = []
         #: Splits that were sent after a cut which this task has still to make.
         self.held: list[tuple[int, int | None]] = []
@@ -274,7 +276,7 @@ class Counter(Task):
 
     kind = "count"
 
-    def restore(self, begins: Placement | None) -> None:
+    def restore(self, begins: TaskStateAssignment | None) -> None:
         self.counts: dict[int, int] = {}
         #: What is in files, by name, the newest last; and keys that have changed since.
         self.tables: dict[str, Any] = {}
@@ -321,12 +323,12 @@ class Counter(Task):
         section.shared.extend(taken.files[name] for name in self.tables)
         return {file: self.tables[name] for name, file in taken.new.items()}
 
-    def store(self, folder: str, snapshot: pb.SubtaskMetadata, state: Any) -> None:
+    def store(self, directory: str, snapshot: pb.SubtaskMetadata, state: Any) -> None:
         if not isinstance(state, dict):
-            super().store(folder, snapshot, state)
+            super().store(directory, snapshot, state)
             return
         for name, table in state.items():
-            path = f"{folder.rpartition('/')[0]}/{SHARED}/{name}"
+            path = f"{directory.rpartition('/')[0]}/{SHARED}/{name}"
             assert path not in self.world.files.tree, f"{path} is written twice"
             self.world.files.create(path, json.dumps(table).encode())
 
@@ -336,7 +338,7 @@ class Sink(Task):
 
     kind = "sink"
 
-    def restore(self, begins: Placement | None) -> None:
+    def restore(self, begins: TaskStateAssignment | None) -> None:
         self.rows: list[Any] = []
         self.prepared: dict[str, int] = {}
 

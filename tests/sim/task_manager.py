@@ -199,7 +199,7 @@ class Slot:
 
     def say(self, message: pb.FromSlot) -> None:
         if not self.dead:
-            self.tell(core.ProcessSaid(self.allocation_id, message, self.manager.world.now))
+            self.tell(core.ProcessMessage(self.allocation_id, message, self.manager.world.now))
 
     def receive(self, message: pb.ToSlot) -> None:
         if self.dead:

@@ -38,7 +38,7 @@ class Job:
         strategy_name: "none", "fixed", "rate" or "exponential".
         restarts_max: how often it may restart at most; None: no limit.
         checkpoints: how it takes checkpoints; None: not at all.
-        wishes: when somebody wants a savepoint, or another parallelism.
+        desired_state: when somebody wants a savepoint, or another parallelism.
     """
 
     id: str
@@ -50,7 +50,7 @@ class Job:
     strategy_name: str
     restarts_max: int | None
     checkpoints: JobCheckpointSettings | None
-    wishes: list[tuple[int, Savepoint]]
+    desired_state: list[tuple[int, Savepoint]]
 
     @property
     def slots(self) -> int:
@@ -98,7 +98,7 @@ def _job(rng: Random, number: int, heal_ms: int) -> Job:
         strategy_name=strategy,
         restarts_max=restarts_max,
         checkpoints=checkpoints,
-        wishes=[
+        desired_state=[
             (
                 submit_ms + rng.randrange(rng.choice((5_000, 20_000))),
                 random_wish(rng, f"{number}-{index}"),
@@ -112,13 +112,13 @@ def _job(rng: Random, number: int, heal_ms: int) -> Job:
 
 def random_wish(rng: Random, request_id: str) -> Savepoint:
     """A savepoint, in any of its ways."""
-    folder = f"/savepoints/{request_id}"
+    directory = f"/savepoints/{request_id}"
     return rng.choice(
         (
-            Savepoint(request_id, folder),
-            Savepoint(request_id, folder, stop=True),
-            Savepoint(request_id, folder, drain=True),
-            Savepoint(request_id, folder, stop=True, cancel=True),
+            Savepoint(request_id, directory),
+            Savepoint(request_id, directory, stop=True),
+            Savepoint(request_id, directory, drain=True),
+            Savepoint(request_id, directory, stop=True, cancel=True),
             Savepoint(request_id, stop=True, parallelism=rng.randrange(1, 5)),
             Savepoint(request_id, stop=True, parallelism=rng.randrange(1, 5)),
         )
@@ -144,7 +144,7 @@ def random_checkpoints(rng: Random, graph: graph_pb.JobGraph) -> JobCheckpointSe
             on_demand=on_demand,
         ),
         exactly_once=True,
-        folder="/checkpoints",
+        directory="/checkpoints",
         parent="",
         shared=True,
         inline_bytes_max=1,

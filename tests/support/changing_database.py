@@ -17,7 +17,7 @@ from flowyarn.connectors.cdc.database import (
     Key,
     Log,
     LogBlock,
-    Mark,
+    SnapshotMarker,
     Start,
     Startup,
     Table,
@@ -136,9 +136,9 @@ class MemoryDatabase(Database):
     ) -> Generator[CopiedRows, None, None]:
         server = self.server
         if server.exact:
-            mark = Mark((len(server.log), frozenset(server.unseen)))
+            mark = SnapshotMarker((len(server.log), frozenset(server.unseen)))
         else:
-            mark = Mark((len(server.log), frozenset()), server.corrections())
+            mark = SnapshotMarker((len(server.log), frozenset()), server.corrections())
         rows = sorted(
             [
                 row
@@ -156,11 +156,11 @@ class MemoryDatabase(Database):
         assert position[0] >= self.server.confirmed, "what was confirmed is asked for again"
         return MemoryLog(self.server, *position)
 
-    def has_seen(self, mark: Mark, commit: Commit) -> bool:
+    def has_seen(self, mark: SnapshotMarker, commit: Commit) -> bool:
         count, unseen = mark.seen
         return commit.order < count and commit.order not in unseen
 
-    def is_behind(self, mark: Mark, position: Any) -> bool:
+    def is_behind(self, mark: SnapshotMarker, position: Any) -> bool:
         return bool(position[0] >= mark.seen[0])
 
 

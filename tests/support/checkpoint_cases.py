@@ -22,19 +22,19 @@ from flowyarn_engine.checkpoint.files import Files
 from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
 from flowyarn_engine.checkpoint.object_files import ObjectFiles
 from flowyarn_engine.checkpoint.retained import StoredCheckpoint
-from flowyarn_engine.checkpoint.savepoint_directory import SavepointFolder, find_savepoint
+from flowyarn_engine.checkpoint.savepoint_directory import SavepointDirectory, find_savepoint
 from flowyarn_engine.checkpoint.store import CheckpointStore, NotLeaderError
 
 
 @dataclass(frozen=True)
 class Place:
-    """A folder that a test has for itself; it is there, and empty."""
+    """A directory that a test has for itself; it is there, and empty."""
 
     files: Files
-    folder: str
+    directory: str
 
     def path(self, *names: str) -> str:
-        return join(self.folder, *names)
+        return join(self.directory, *names)
 
     def below(self, name: str) -> Place:
         return Place(self.files, self.path(name))
@@ -48,7 +48,7 @@ class Place:
         return made
 
     def take(self, checkpoints: CheckpointStore, checkpoint_id: int) -> None:
-        checkpoints.make_folder(checkpoint_id)
+        checkpoints.make_directory(checkpoint_id)
         self.files.create(join(checkpoints.path(checkpoint_id), "a.state"), b"")
         checkpoints.publish(checkpoint_id, b"metadata %d" % checkpoint_id)
 
@@ -70,49 +70,49 @@ def test_a_file_is_read_as_it_was_written(place: Place) -> None:
     assert place.files.read(path) == b"".join(pieces)
 
 
-def test_nothing_is_written_where_a_folder_is_missing(place: Place) -> None:
+def test_nothing_is_written_where_a_directory_is_missing(place: Place) -> None:
     files, missing = place.files, place.path("missing", "new")
     files.create(place.path("a"), b"")
     for change in (
         lambda: files.create(missing, b"a"),
         lambda: files.open_new(missing).close(),
-        lambda: files.make_folder(missing),
+        lambda: files.make_directory(missing),
         lambda: files.rename(place.path("a"), missing),
     ):
         with pytest.raises(FlowyarnError, match="missing"):
             change()
-    assert files.names(place.folder) == ["a"]
+    assert files.names(place.directory) == ["a"]
     assert files.names(place.path("missing")) == []
 
 
 def test_nothing_is_replaced(place: Place) -> None:
-    files, old, folder = place.files, place.path("old"), place.path("folder")
+    files, old, directory = place.files, place.path("old"), place.path("directory")
     files.create(old, b"old")
     files.create(place.path("a"), b"a")
-    files.make_folder(folder)
-    files.make_folder(place.path("b"))
-    for taken in (old, folder):
+    files.make_directory(directory)
+    files.make_directory(place.path("b"))
+    for taken in (old, directory):
         for change in (
             lambda taken=taken: files.create(taken, b"a"),
             lambda taken=taken: files.open_new(taken).close(),
-            lambda taken=taken: files.make_folder(taken),
+            lambda taken=taken: files.make_directory(taken),
             lambda taken=taken: files.rename(place.path("a"), taken),
             lambda taken=taken: files.rename(place.path("b"), taken),
         ):
             with pytest.raises(FlowyarnError, match=taken):
                 change()
-    assert files.names(place.folder) == ["a", "b", "folder", "old"]
+    assert files.names(place.directory) == ["a", "b", "directory", "old"]
     assert files.read(old) == b"old"
-    assert files.names(folder) == []
+    assert files.names(directory) == []
 
 
-def test_a_folder_is_renamed_with_all_that_it_holds(place: Place) -> None:
+def test_a_directory_is_renamed_with_all_that_it_holds(place: Place) -> None:
     files = place.files
-    files.make_folders(place.path("old", "empty"))
-    files.make_folders(place.path("old", "empty"))
+    files.make_directories(place.path("old", "empty"))
+    files.make_directories(place.path("old", "empty"))
     files.create(place.path("old", "a"), b"a")
     files.rename(place.path("old"), place.path("new"))
-    assert files.names(place.folder) == ["new"]
+    assert files.names(place.directory) == ["new"]
     assert files.names(place.path("new")) == ["a", "empty"]
     assert files.exists(place.path("new", "empty"))
     assert files.read(place.path("new", "a")) == b"a"
@@ -124,11 +124,11 @@ def test_what_is_removed_is_gone_and_nothing_else(place: Place) -> None:
     files = place.files
     for name in ("1-1", "1-10"):
         files.create(place.path(name), b"")
-    files.make_folder(place.path("1"))
+    files.make_directory(place.path("1"))
     files.create(place.path("1", "a"), b"")
     for name in ("1-1", "1", "missing"):
         files.remove(place.path(name))
-    assert files.names(place.folder) == ["1-10"]
+    assert files.names(place.directory) == ["1-10"]
     assert not files.exists(place.path("1"))
     with pytest.raises(FlowyarnError, match="1-1"):
         files.read(place.path("1-1"))
@@ -139,7 +139,7 @@ def test_what_is_removed_is_gone_and_nothing_else(place: Place) -> None:
 
 def test_a_checkpoint_is_there_when_it_is_published(place: Place) -> None:
     checkpoints = place.submitted()
-    checkpoints.make_folder(1)
+    checkpoints.make_directory(1)
     assert checkpoints.stored() == [StoredCheckpoint(1, complete=False)]
     checkpoints.publish(1, b"metadata")
     assert checkpoints.stored() == [StoredCheckpoint(1, complete=True)]
@@ -152,9 +152,9 @@ def test_a_checkpoint_is_there_when_it_is_published(place: Place) -> None:
 def test_a_savepoint_is_a_copy_that_nothing_changes(place: Place) -> None:
     checkpoints = place.submitted()
     place.take(checkpoints, 1)
-    checkpoints.make_folder(2)
+    checkpoints.make_directory(2)
     place.files.create(join(checkpoints.path(2), "b.state"), b"state")
-    savepoint = SavepointFolder(place.files, place.path("savepoints", "savepoint-1"))
+    savepoint = SavepointDirectory(place.files, place.path("savepoints", "savepoint-1"))
     savepoint.make()
     content = metadata.write(CheckpointMetadata(checkpoint_id=2, savepoint=True))
     savepoint.write(place.files, checkpoints.path(2), content)
@@ -181,21 +181,21 @@ def test_a_savepoint_is_made_of_a_table_and_read_as_one(place: Place) -> None:
 
 def test_only_savepoints_are_disposed_of(place: Place) -> None:
     checkpoints = place.submitted()
-    checkpoints.make_folder(1)
+    checkpoints.make_directory(1)
     checkpoints.publish(1, metadata.write(CheckpointMetadata(checkpoint_id=1)))
     with pytest.raises(StateError, match="chk-1 is a checkpoint, and no savepoint"):
-        SavepointFolder(place.files, checkpoints.path(1)).dispose()
+        SavepointDirectory(place.files, checkpoints.path(1)).dispose()
     with pytest.raises(StateError, match="job is no savepoint"):
-        SavepointFolder(place.files, place.path("job")).dispose()
+        SavepointDirectory(place.files, place.path("job")).dispose()
     assert checkpoints.stored() == [StoredCheckpoint(1, complete=True)]
 
 
 def test_a_deposed_leader_changes_nothing(place: Place) -> None:
     old = place.submitted()
     place.take(old, 1)
-    old.make_folder(2)
+    old.make_directory(2)
     place.store(epoch=3).take_over()
-    for change in (lambda: old.make_folder(3), lambda: old.publish(2, b"metadata")):
+    for change in (lambda: old.make_directory(3), lambda: old.publish(2, b"metadata")):
         with pytest.raises(FlowyarnError):
             change()
     assert not old.settle(2)
@@ -232,7 +232,7 @@ def test_a_renaming_that_was_given_up_comes_too_late(place: Place) -> None:
             self.given_up = (source, target)
             raise OutputError("no answer")
 
-    place.submitted().make_folder(1)
+    place.submitted().make_directory(1)
     files = Late()
     checkpoints = place.store(files=files)
     with pytest.raises(OutputError):
@@ -255,7 +255,7 @@ def test_a_shared_file_goes_with_the_last_checkpoint_that_has_it(place: Place) -
     shared = place.path("job", "shared")
 
     def take(checkpoint_id: int, new: list[str], *files: str) -> list[str]:
-        checkpoints.make_folder(checkpoint_id)
+        checkpoints.make_directory(checkpoint_id)
         for name in new:
             place.files.create(join(shared, name), b"")
         checkpoints.publish(checkpoint_id, sharing(checkpoint_id, *files))
@@ -269,14 +269,14 @@ def test_a_shared_file_goes_with_the_last_checkpoint_that_has_it(place: Place) -
     assert place.files.names(place.path("job")) == ["chk-4", "shared"]
     assert place.files.names(shared) == ["3-c"]
     checkpoints.remove_job()
-    assert place.files.names(place.folder) == []
+    assert place.files.names(place.directory) == []
 
 
 def test_a_deposed_leader_deletes_no_shared_file(place: Place) -> None:
     if isinstance(place.files, ObjectFiles):
         pytest.skip("needs atomic renames, which object stores lack")
     old = place.submitted()
-    old.make_folder(1)
+    old.make_directory(1)
     old.publish(1, sharing(1))
     place.store(epoch=3).take_over()
     new = place.path("job", "shared", "2-a")
@@ -288,7 +288,7 @@ def test_a_deposed_leader_deletes_no_shared_file(place: Place) -> None:
 
 def test_a_checkpoint_whose_shared_files_are_gone_is_not_whole(place: Place) -> None:
     checkpoints = place.submitted()
-    checkpoints.make_folder(1)
+    checkpoints.make_directory(1)
     place.files.create(place.path("job", "shared", "1-a"), b"")
     checkpoints.publish(1, sharing(1, "1-a"))
     assert find_savepoint(checkpoints.path(1))[0] == checkpoints.path(1)

@@ -12,7 +12,7 @@ from flowyarn.errors import OutputError
 from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint.files import Files
 from flowyarn_engine.checkpoint.retained import StoredCheckpoint
-from flowyarn_engine.checkpoint.savepoint_directory import SavepointFolder
+from flowyarn_engine.checkpoint.savepoint_directory import SavepointDirectory
 
 
 class FailingFiles:
@@ -41,7 +41,7 @@ class FailingFiles:
 
 
 def each_failure(place: Place) -> Iterator[tuple[Place, FailingFiles]]:
-    """A folder, and files whose first, second ... call fails, until none does."""
+    """A directory, and files whose first, second ... call fails, until none does."""
     for late in (False, True):
         for nth in itertools.count(1):
             files = FailingFiles(place.files, nth, late)
@@ -64,7 +64,7 @@ def test_whatever_fails_a_publication_can_be_settled(place: Place) -> None:
     outcomes = set()
     for one, files in each_failure(place):
         checkpoints = one.submitted()
-        checkpoints.make_folder(1)
+        checkpoints.make_directory(1)
         failing = one.store(files=files)
         try:
             failing.publish(1, b"metadata")
@@ -80,7 +80,7 @@ def test_whatever_fails_the_newest_stays_and_the_next_sweep_deletes_the_rest(pla
     for one, files in each_failure(place):
         checkpoints = one.submitted()
         one.take(checkpoints, 1)
-        checkpoints.make_folder(2)
+        checkpoints.make_directory(2)
         one.take(checkpoints, 3)
         try:
             one.store(files=files).sweep(3)
@@ -105,14 +105,14 @@ def test_whatever_fails_the_mark_of_what_is_committed_is_made(place: Place) -> N
 def test_whatever_fails_what_is_there_of_a_savepoint_is_discarded(place: Place) -> None:
     for one, files in each_failure(place):
         checkpoints = one.submitted()
-        checkpoints.make_folder(1)
+        checkpoints.make_directory(1)
         one.files.create(join(checkpoints.path(1), "a.state"), b"state")
-        savepoint = SavepointFolder(files, one.path("savepoint"))  # type: ignore[arg-type]
+        savepoint = SavepointDirectory(files, one.path("savepoint"))  # type: ignore[arg-type]
         try:
             savepoint.make()
             savepoint.write(one.files, checkpoints.path(1), b"metadata")
         except OutputError:
-            SavepointFolder(one.files, savepoint.path).discard()
+            SavepointDirectory(one.files, savepoint.path).discard()
             assert not one.files.exists(savepoint.path)
         else:
             assert one.files.read(one.path("savepoint", "_metadata")) == b"metadata"
@@ -127,7 +127,7 @@ def test_whatever_fails_taking_over_can_be_repeated(place: Place) -> None:
             successor.take_over()
         except OutputError:
             successor.take_over()
-        one.store(epoch=2).make_folder(2)
+        one.store(epoch=2).make_directory(2)
         assert one.files.names(one.path("job", "leader-2")) == []
 
 
@@ -147,7 +147,7 @@ def test_whatever_fails_the_last_checkpoint_outlives_the_job(place: Place) -> No
         checkpoints = one.submitted()
         one.take(checkpoints, 1)
         one.take(checkpoints, 2)
-        checkpoints.make_folder(3)
+        checkpoints.make_directory(3)
         try:
             one.store(files=files).retain()
         except OutputError:

@@ -25,8 +25,8 @@ NUMBERS = 50_000
 class Count(KeyedProcessFunction):
     """Counts, slowly until it has failed: which it does once, when it is told to."""
 
-    def __init__(self, folder: Path) -> None:
-        self.told, self.failed = folder / "fail", folder / "failed"
+    def __init__(self, directory: Path) -> None:
+        self.told, self.failed = directory / "fail", directory / "failed"
         self.fast = False
 
     def open(self, runtime_context: Any) -> None:

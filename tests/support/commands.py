@@ -27,21 +27,21 @@ def program_of(guide: str) -> str:
     return (_GUIDES / guide).read_text().partition("```python\n")[2].partition("```")[0]
 
 
-def write(folder: Path, name: str, records: Iterable[Any]) -> None:
+def write(directory: Path, name: str, records: Iterable[Any]) -> None:
     """A file with a record a line, as JSON, that is there at once."""
-    folder.mkdir(exist_ok=True)
-    hidden = folder / f".{name}"
+    directory.mkdir(exist_ok=True)
+    hidden = directory / f".{name}"
     hidden.write_text("".join(json.dumps(one) + "\n" for one in records))
-    hidden.rename(folder / name)
+    hidden.rename(directory / name)
 
 
 def committed(sink: Path) -> list[str]:
-    """The lines that a job has committed to a folder."""
+    """The lines that a job has committed to a directory."""
     files = [Path(one.path) for one in list_files(str(sink))] if sink.exists() else []
     return [line for file in files for line in file.read_text().splitlines()]
 
 
-#: Sums up what each shop takes in a minute. Its arguments are the folders to read and to write.
+#: Sums up what each shop takes in a minute. Its arguments are the directories to read and to write.
 TAKINGS = """
 import json, sys
 from flowyarn.common import Duration, Encoder, Time, WatermarkStrategy

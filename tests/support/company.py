@@ -1,7 +1,7 @@
 """A company's Hadoop for tests: Kerberos for everything, and perhaps two of each master.
 
-FLOWYARN_E2E_COMPANY=FOLDER takes the cluster that runs there (`scripts/hadoop start --home`), lets
-it run, and takes environments that were packed before from ~/.cache: for who writes a test.
+FLOWYARN_E2E_COMPANY=DIRECTORY takes the cluster that runs there (`scripts/hadoop start --home`),
+lets it run, and takes environments that were packed before from ~/.cache: for who writes a test.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class Company:
         del made.environ["HADOOP_USER_NAME"]
         said = run_tool("env", "--home", self.home).stdout
         made.environ |= dict(re.findall(r"(KRB5_CONFIG|SSL_CERT_FILE)=(\S+)", said))
-        made.environ["KRB5CCNAME"] = f"FILE:{made.folder}/ticket"
+        made.environ["KRB5CCNAME"] = f"FILE:{made.directory}/ticket"
         made.environ["USER"] = made.environ["LOGNAME"] = "somebody"
         assert made.run("kinit", name, stdin=f"{name}\n").returncode == 0
         return made
@@ -91,13 +91,13 @@ class Company:
         """Start what was killed; it stands by."""
         assert (started := run_tool("start", "--home", self.home)).returncode == 0, started.stderr
 
-    def new_folder(self) -> str:
+    def new_directory(self) -> str:
         """The URL of one that nobody has on HDFS yet: this cluster may have run the test before."""
         return f"hdfs:///user/alice/{secrets.token_hex(4)}"
 
-    def written(self, folder: str) -> list[int]:
+    def written(self, directory: str) -> list[int]:
         """The numbers that a job has written there so far, sorted."""
-        ran = self.alice.run("hdfs", "dfs", "-cat", f"{folder}/*/*")
+        ran = self.alice.run("hdfs", "dfs", "-cat", f"{directory}/*/*")
         return sorted(map(int, ran.stdout.split()))
 
     def admin(self, command: str, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -118,21 +118,21 @@ def _active(states: str) -> str:
 @contextmanager
 def running_company(*kind: str, client_prefix: Path | None = None) -> Iterator[Company]:
     """A cluster of its own, with these options of `scripts/hadoop start`."""
-    folder = scratch_directory()
+    directory = scratch_directory()
     try:
         if there := os.environ.get("FLOWYARN_E2E_COMPANY"):
             yield Company(
                 Path(there),
-                folder / "users",
+                directory / "users",
                 Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser(),
             )
             return
-        home = folder / "hadoop"
+        home = directory / "hadoop"
         require("krb5kdc", "kadmin.local", "kinit")
         with running_cluster(home, *kind):
-            yield Company(home, folder / "users", folder / "cache", client_prefix)
+            yield Company(home, directory / "users", directory / "cache", client_prefix)
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 def application_of(said: str) -> str:

@@ -39,10 +39,10 @@ class Copy:
     """
 
     def __init__(
-        self, cluster: StandaloneCluster, table: ChangingTable, folder: Path, parallelism: int
+        self, cluster: StandaloneCluster, table: ChangingTable, directory: Path, parallelism: int
     ) -> None:
         self.table = table
-        self._folder = folder / "joined"
+        self._directory = directory / "joined"
         server = table.server
         key = "varchar(40)" if table.texts else "bigint"
         columns = "g int, a bigint, b numeric(20, 4), s varchar(60)"
@@ -61,7 +61,7 @@ class Copy:
         joined = tables.sql_query(
             "SELECT x.id, x.a + y.a FROM followed x JOIN followed y ON x.id = y.id"
         )
-        sink = FileSink.for_row_format(str(self._folder), Encoder.simple_string_encoder())
+        sink = FileSink.for_row_format(str(self._directory), Encoder.simple_string_encoder())
         sink.with_rolling_policy(RollingPolicy.on_checkpoint_rolling_policy())
         changes = tables.to_changelog_stream(joined).map(as_line, output_type=Types.STRING())
         changes.sink_to(sink.build())
@@ -121,7 +121,7 @@ class Copy:
     def joined(self) -> dict[str, int]:
         """How often each row of the join is there."""
         rows: Counter[str] = Counter()
-        for path in self._folder.glob("**/[!.]*"):
+        for path in self._directory.glob("**/[!.]*"):
             for line in path.read_text().splitlines() if path.is_file() else ():
                 rows[line[1:]] += 1 if line[0] == "+" else -1
         return {row: count for row, count in rows.items() if count}
@@ -159,13 +159,13 @@ def kill_a_slot(cluster: StandaloneCluster, rng: random.Random) -> None:
 def copy_while_slots_die(
     cluster: StandaloneCluster,
     table: ChangingTable,
-    folder: Path,
+    directory: Path,
     parallelism: int,
     kills: int,
     rng: random.Random,
 ) -> None:
     """Copy a table, killing slots in between, and see that all is equal in the end."""
-    copy = Copy(cluster, table, folder, parallelism)
+    copy = Copy(cluster, table, directory, parallelism)
     try:
         # One dies while rows are copied, the next ones while changes are followed.
         rows = rng.randrange(table.rows)

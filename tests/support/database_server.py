@@ -1,4 +1,4 @@
-"""A real MariaDB or PostgreSQL for tests, started by scripts/services in a folder of its own."""
+"""A real MariaDB or PostgreSQL for tests, started by scripts/services in a directory of its own."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ class DatabaseServer(Service):
         url: of the database flow, as Java's programs write it.
     """
 
-    def __init__(self, kind: str, folder: Path) -> None:
-        super().__init__(kind, folder)
+    def __init__(self, kind: str, directory: Path) -> None:
+        super().__init__(kind, directory)
         self.kind = kind
         self.url = f"jdbc:{kind}://127.0.0.1:{self.port}/flow"
 

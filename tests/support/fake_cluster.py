@@ -31,7 +31,7 @@ from flowyarn_engine.rpc.commands import StartTimer
 CHECKPOINTS = JobCheckpointSettings(
     schedule=CheckpointSettings(interval_ms=10_000),
     exactly_once=True,
-    folder="/checkpoints/job",
+    directory="/checkpoints/job",
     parent="",
     shared=True,
     inline_bytes_max=20_480,
@@ -40,8 +40,8 @@ CHECKPOINTS = JobCheckpointSettings(
     retention=ExternalizedCheckpointRetention.DELETE_ON_CANCELLATION,
     savepoint="",
 )
-#: Containers of YARN have deep folders.
-_FOLDER = "/data/yarn/local/usercache/user/appcache/application_1700000000000_0001"
+#: Containers of YARN have deep directories.
+_DIRECTORY = "/data/yarn/local/usercache/user/appcache/application_1700000000000_0001"
 
 
 def line_of(
@@ -170,15 +170,15 @@ class FakeCluster:
         match command.action:
             case storing.OpenStorage(run=run):
                 answer = storing.StorageOpened(run, None, self._checkpoint_id + 1)
-            case checkpointing.MakeFolder(checkpoint_id=checkpoint_id):
+            case checkpointing.MakeDirectory(checkpoint_id=checkpoint_id):
                 self._checkpoint_id = checkpoint_id
-                answer = checkpointing.FolderMade(checkpoint_id)
+                answer = checkpointing.DirectoryCreated(checkpoint_id)
             case storing.PublishMetadata(checkpoint_id=checkpoint_id, metadata=content):
                 metadata.write(content)
                 answer = checkpointing.Published(checkpoint_id, self._now_ms)
             case _:
                 return
-        self._events.append(cp.StorageSaid(command.job_id, answer, self._now_ms))
+        self._events.append(cp.StorageResult(command.job_id, answer, self._now_ms))
 
     # ------------------------------------------------------------------ the TaskManagers
 
@@ -218,7 +218,7 @@ class FakeCluster:
             task_manager=container,
             host=f"worker{connection}.example.com",
             port=34567,
-            unix_path=f"{_FOLDER}/{container}/slot-0-{allocation_id[:8]}/data-0a1b2c3d.sock",
+            unix_path=f"{_DIRECTORY}/{container}/slot-0-{allocation_id[:8]}/data-0a1b2c3d.sock",
         )
         offer = pb.SlotOffer(
             allocation_id=allocation_id, slot_id=slot_id, job_id=job_id, address=address

@@ -1,6 +1,7 @@
 """Every format of files, written by a job and read by another: `from file_format_cases import *`.
 
-A module that does so has the fixtures `folder_url` and `compacted_url`: a new folder for each test.
+A module that does so has the fixtures `directory_url` and `compacted_url`: a new directory for each
+test.
 """
 
 from __future__ import annotations
@@ -99,10 +100,10 @@ CASES = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_what_is_written_is_read(name: str, folder_url: str) -> None:
+def test_what_is_written_is_read(name: str, directory_url: str) -> None:
     case = CASES[name]
-    write(case, sink_of(case, folder_url), 1)
-    check(case, folder_url)
+    write(case, sink_of(case, directory_url), 1)
+    check(case, directory_url)
 
 
 @pytest.mark.parametrize("name", CASES)
@@ -111,17 +112,17 @@ def test_files_become_one(name: str, compacted_url: str) -> None:
     check(CASES[name], compacted_url)
 
 
-def sink_of(case: Case, folder_url: str) -> Any:
+def sink_of(case: Case, directory_url: str) -> Any:
     if isinstance(case.write, Encoder):
-        sink: Any = FileSink.for_row_format(folder_url, case.write)
+        sink: Any = FileSink.for_row_format(directory_url, case.write)
     else:
-        sink = FileSink.for_bulk_format(folder_url, case.write)
+        sink = FileSink.for_bulk_format(directory_url, case.write)
     return sink.with_bucket_assigner(BucketAssigner.base_path_bucket_assigner())
 
 
-def write_compacted(case: Case, folder_url: str) -> None:
+def write_compacted(case: Case, directory_url: str) -> None:
     strategy = FileCompactStrategy.builder().set_size_threshold(1 << 30).build()
-    sink = sink_of(case, folder_url)
+    sink = sink_of(case, directory_url)
     write(case, sink.enable_compact(strategy, FileCompactor.concat_file_compactor()), 2)
 
 
@@ -133,14 +134,14 @@ def write(case: Case, sink: Any, parallelism: int) -> None:
     env.execute()
 
 
-def check(case: Case, folder_url: str) -> None:
-    assert len(list_files(folder_url)) == 1
+def check(case: Case, directory_url: str) -> None:
+    assert len(list_files(directory_url)) == 1
     env = StreamExecutionEnvironment.create_local_environment(1)
     env.set_parallelism(1)
     if isinstance(case.read, StreamFormat):
-        source = FileSource.for_record_stream_format(case.read, folder_url)
+        source = FileSource.for_record_stream_format(case.read, directory_url)
     else:
-        source = FileSource.for_bulk_file_format(case.read, folder_url)
+        source = FileSource.for_bulk_file_format(case.read, directory_url)
     stream = env.from_source(source.build(), WatermarkStrategy.no_watermarks(), "files")
     with stream.execute_and_collect() as found:
         rows = [tuple(one) if case.type_info else one for one in found]

@@ -80,27 +80,27 @@ class User:
     Args:
         hadoop: the cluster.
         name: the account.
-        folder: their machine: home folder, temporary files, configuration.
+        directory: their machine: home directory, temporary files, configuration.
         path: PATH of their commands.
     """
 
-    def __init__(self, hadoop: Hadoop, name: str, folder: Path, path: str) -> None:
+    def __init__(self, hadoop: Hadoop, name: str, directory: Path, path: str) -> None:
         self.name = name
         self.hadoop = hadoop
-        self.folder = folder
+        self.directory = directory
         for part in ("home", "tmp", "conf", "work"):
-            (folder / part).mkdir(parents=True, exist_ok=True)
-        (folder / "conf" / "flow-conf.yaml").touch()
+            (directory / part).mkdir(parents=True, exist_ok=True)
+        (directory / "conf" / "flow-conf.yaml").touch()
         self.environ = {
             "PATH": path,
-            "HOME": str(folder / "home"),
-            "TMPDIR": str(folder / "tmp"),
+            "HOME": str(directory / "home"),
+            "TMPDIR": str(directory / "tmp"),
             "LANG": "C.UTF-8",
             "USER": name,
             "LOGNAME": name,
             "HADOOP_USER_NAME": name,
             "HADOOP_CONF_DIR": str(hadoop.conf_dir),
-            "FLOW_CONF_DIR": str(folder / "conf"),
+            "FLOW_CONF_DIR": str(directory / "conf"),
             "PYTHONDONTWRITEBYTECODE": "1",
             "XDG_CACHE_HOME": str(hadoop.cache),
         }
@@ -108,7 +108,7 @@ class User:
     @property
     def work(self) -> Path:
         """Where their commands run."""
-        return self.folder / "work"
+        return self.directory / "work"
 
     def new_url(self) -> str:
         """Return the URL of a new, unused path on HDFS."""
@@ -182,7 +182,7 @@ class Hadoop:
     Args:
         conf_dir: its configuration.
         bin_dir: where its `yarn` and `hdfs` are.
-        users: below which users get their folders.
+        users: below which users get their directories.
         cache: where all users' clients keep what they packed.
         client_prefix: The virtual environment of the users' commands. By default, that of pytest.
     """
@@ -206,7 +206,7 @@ class Hadoop:
         self.resource_manager = f"http://{address}"
 
     def user(self, name: str = ACCOUNT, machine: str = "") -> User:
-        """A user with a home folder on HDFS, at one of the machines that they work at.
+        """A user with a home directory on HDFS, at one of the machines that they work at.
 
         Each machine has files of its own, and so finds sessions of its own.
         """
@@ -301,11 +301,11 @@ class Hadoop:
         self.wait_for_state(application_id)
 
     def staging(self, application_id: str) -> list[str]:
-        """Folders on HDFS that an application has, or has left behind."""
+        """Directories on HDFS that an application has, or has left behind."""
         files = self.filesystem
         homes = files.ls("/user", detail=False)
-        folders = (f"{home}/{part}/{application_id}" for home in homes for part in _STAGING)
-        return [folder for folder in folders if files.exists(folder)]
+        directories = (f"{home}/{part}/{application_id}" for home in homes for part in _STAGING)
+        return [directory for directory in directories if files.exists(directory)]
 
     def _unexpected_staging(self, application_id: str) -> list[str]:
         # A killed container cannot tell a kill of its application from the loss of an attempt,
@@ -314,11 +314,11 @@ class Hadoop:
         return [] if is_killed else self.staging(application_id)
 
     def left_of(self, application_id: str) -> list[str]:
-        """Containers, processes, folders and files of an application, in words."""
+        """Containers, processes, directories and files of an application, in words."""
         return [
             *(f"container {container['id']}" for container in self.containers(application_id)),
             *(f"process {_told(process)}" for process in self.processes(application_id)),
-            *(f"folder {folder}" for folder in self._unexpected_staging(application_id)),
+            *(f"directory {directory}" for directory in self._unexpected_staging(application_id)),
             # The nodes' /tmp, where this is a cluster of scripts/hadoop.
             *map(str, self.conf_dir.parent.glob("data/node*/tmp/flowyarn*")),
         ]
@@ -339,8 +339,8 @@ class Hadoop:
         left += _in_the_end(lambda: self.left_of(application_id), timeout)
         for process in self.processes(application_id):
             process.kill()
-        for folder in self.staging(application_id):
-            self.filesystem.rm(folder, recursive=True)
+        for directory in self.staging(application_id):
+            self.filesystem.rm(directory, recursive=True)
         return left
 
     def _unended(self, application_id: str) -> str | None:

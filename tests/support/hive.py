@@ -12,7 +12,7 @@ from typing import Any
 
 import pyarrow as pa
 from pyarrow import orc, parquet
-from services import Service, service_folder
+from services import Service, service_directory
 
 from flowyarn.connectors.hive.storage import CLASSES
 from flowyarn.hadoop.metastore.client import Metastore, MetastoreSettings
@@ -27,13 +27,13 @@ class MetastoreServer(Service):
 
     @property
     def conf_dir(self) -> str:
-        """The folder of `hive-site.xml`."""
-        return str(self.folder / "data" / "conf")
+        """The directory of `hive-site.xml`."""
+        return str(self.directory / "data" / "conf")
 
     @property
     def realm(self) -> Path:
-        """The folder of the KDC that `--kerberos` starts: see scripts/services.d/kerberos.sh."""
-        return self.folder.parent / "kerberos" / "data"
+        """The directory of the KDC that `--kerberos` starts: see scripts/services.d/kerberos.sh."""
+        return self.directory.parent / "kerberos" / "data"
 
     @cached_property
     def client(self) -> Metastore:
@@ -43,10 +43,10 @@ class MetastoreServer(Service):
     def _numbers(self) -> Iterator[int]:
         return count(1)
 
-    def new_database(self, folder: Path) -> str:
-        """An empty database whose tables lie in a folder."""
+    def new_database(self, directory: Path) -> str:
+        """An empty database whose tables lie in a directory."""
         name = f"d{next(self._numbers)}"
-        self.client.create_database(Database(name, "", f"file://{folder}", {}))
+        self.client.create_database(Database(name, "", f"file://{directory}", {}))
         return name
 
 
@@ -57,12 +57,12 @@ def running_metastore(has_kerberos: bool, **settings: str) -> Iterator[Metastore
     Args:
         settings: see scripts/services.d/hive-metastore.sh.
     """
-    with service_folder() as folder, ExitStack() as stops:
+    with service_directory() as directory, ExitStack() as stops:
         if has_kerberos:  # on a port that is known to be free
-            kdc = Service("kerberos", folder)
+            kdc = Service("kerberos", directory)
             kdc.start()
             stops.callback(kdc.stop)
-        server = MetastoreServer("hive-metastore", folder)
+        server = MetastoreServer("hive-metastore", directory)
         server.start(*(["--kerberos"] if has_kerberos else []), **settings)
         stops.callback(server.stop)
         yield server

@@ -31,29 +31,29 @@ TYPE = Types.ROW_NAMED(
 )
 
 
-def catalog_in(folder: Path) -> CatalogLoader:
+def catalog_in(directory: Path) -> CatalogLoader:
     """A catalog in an SQLite file."""
     options = {
         "catalog-type": "jdbc",
-        "uri": f"jdbc:sqlite:{folder}/catalog.db",
-        "warehouse": str(folder / "warehouse"),
+        "uri": f"jdbc:sqlite:{directory}/catalog.db",
+        "warehouse": str(directory / "warehouse"),
     }
     return CatalogLoader("lake", options)
 
 
-def new_catalog(folder: Path) -> CatalogLoader:
+def new_catalog(directory: Path) -> CatalogLoader:
     """Such a catalog with the database `sales`."""
-    loader = catalog_in(folder)
+    loader = catalog_in(directory)
     loader.load().create_namespace("sales")
     return loader
 
 
-def place_of(kind: str, folder: Path) -> str:
+def place_of(kind: str, directory: Path) -> str:
     """The options of CREATE TABLE that name a table of a connector: iceberg or delta."""
-    options = {"connector": kind, "table-path": str(folder / "orders")}
+    options = {"connector": kind, "table-path": str(directory / "orders")}
     if kind == "iceberg":
         names = {"catalog-name": "lake", "catalog-database": "sales", "catalog-table": "orders"}
-        options = {"connector": kind, **new_catalog(folder).options, **names}
+        options = {"connector": kind, **new_catalog(directory).options, **names}
     return ", ".join([f"'{key}' = '{value}'" for key, value in options.items()])
 
 

@@ -99,18 +99,18 @@ class Trial:
         kafka: the broker; it is killed, too.
         cluster: a standalone one.
         count: of records of each key.
-        folder: for a file that says that nobody is killed any more.
+        directory: for a file that says that nobody is killed any more.
     """
 
     def __init__(
-        self, kafka: KafkaServer, cluster: StandaloneCluster, count: int, folder: Path
+        self, kafka: KafkaServer, cluster: StandaloneCluster, count: int, directory: Path
     ) -> None:
         self._kafka, self._cluster, self._count = kafka, cluster, count
         self.topic = kafka.new_topic(2)
         self._input = kafka.new_topic(KEYS)
         for key in range(KEYS):
             kafka.write(self._input, (f"{key}:{i}" for i in range(count)), partition=key)
-        self._calm = folder / "calm"
+        self._calm = directory / "calm"
 
     def submit(self, guarantee: DeliveryGuarantee = DeliveryGuarantee.EXACTLY_ONCE) -> None:
         env = self._cluster.environment()

@@ -1,4 +1,4 @@
-"""A real Kafka broker for tests, started by scripts/services in a folder of its own."""
+"""A real Kafka broker for tests, started by scripts/services in a directory of its own."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ class KafkaServer(Service):
         address: of the listener in the clear; in a cluster, those of all brokers.
     """
 
-    def __init__(self, name: str, folder: Path) -> None:
-        super().__init__(name, folder)
+    def __init__(self, name: str, directory: Path) -> None:
+        super().__init__(name, directory)
         self.address = f"127.0.0.1:{self.port}"
         self._tls_address = f"127.0.0.1:{self.port + 2}"
-        self._certificate = str(self.folder / "data" / "ca.pem")
+        self._certificate = str(self.directory / "data" / "ca.pem")
         self._replicas = 1
         # Some tests make ACLs.
         self._environ["KAFKA_SUPERUSER"] = "User:ANONYMOUS"
@@ -49,7 +49,7 @@ class KafkaServer(Service):
         self._replicas = min(len(ports), 3)
 
     def trust(self, realm: Path) -> dict[str, str]:
-        """Let users of a Kerberos realm in, by its folder. Before it is started.
+        """Let users of a Kerberos realm in, by its directory. Before it is started.
 
         Returns:
             What Flink's programs have as properties of such a user.
@@ -144,8 +144,8 @@ class KafkaCluster:
         brokers: any of them can be asked for topics and their content.
     """
 
-    def __init__(self, name: str, folder: Path) -> None:
-        self.brokers = [KafkaServer(name, folder / str(number)) for number in range(3)]
+    def __init__(self, name: str, directory: Path) -> None:
+        self.brokers = [KafkaServer(name, directory / str(number)) for number in range(3)]
         for broker in self.brokers:
             broker.join([one.port for one in self.brokers])
 

@@ -22,8 +22,8 @@ __all__ = ["REALM", "Kdc"]
 class Kdc:
     """The KDC; users have their name as their password."""
 
-    def __init__(self, folder: Path) -> None:
-        home = Home(folder / "kdc")
+    def __init__(self, directory: Path) -> None:
+        home = Home(directory / "kdc")
         home.make()
         self.realm = Realm(home)
         self.realm.make(Settings(nodes=1, ports={"kdc": free_port()}, node_memory_mib=1024))
@@ -31,7 +31,7 @@ class Kdc:
         self._process = subprocess.Popen(
             self.realm.server(home.path / "run"), env=self.environ, stderr=subprocess.DEVNULL
         )
-        cache = f"FILE:{folder}/first"
+        cache = f"FILE:{directory}/first"
         wait_until(lambda: self.log_in("alice", cache) == 0, "the KDC serves", timeout=DEADLINE_S)
 
     def log_in(self, user: str, cache: str, *options: str) -> int:

@@ -40,7 +40,7 @@ class Kubernetes:
 
     Attributes:
         cluster_id: of the cluster.
-        shared: a folder that this machine and all pods see by the same name.
+        shared: a directory that this machine and all pods see by the same name.
     """
 
     cluster_id: str

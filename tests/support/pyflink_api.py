@@ -86,6 +86,6 @@ def read(lines: list[str]) -> dict[str, str]:
 
 if __name__ == "__main__":
     merged: dict[str, str] = {}
-    for folder in reversed(sys.argv[1:]):
-        merged |= dict(names(Path(folder)))
+    for directory in reversed(sys.argv[1:]):
+        merged |= dict(names(Path(directory)))
     print("\n".join(text(merged)))

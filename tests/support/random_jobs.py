@@ -498,9 +498,9 @@ def joined(
 class Job:
     """A program, what it must give, and what happens to it on the way."""
 
-    def __init__(self, seed: int, folder: str) -> None:
+    def __init__(self, seed: int, directory: str) -> None:
         self._chance = chance = random.Random(seed)
-        self._folder = folder
+        self._directory = directory
         self._batch = chance.random() < 0.25
         programs = Programs(chance, self._batch)
         while True:
@@ -533,13 +533,15 @@ class Job:
         savepoint: str | None = None
         for moves_left in range(self._moves, -1, -1):
             lines = self._program(savepoint).map(repr, output_type=Types.STRING())
-            sink = FileSink.for_row_format(f"{self._folder}/out", Encoder.simple_string_encoder())
+            sink = FileSink.for_row_format(
+                f"{self._directory}/out", Encoder.simple_string_encoder()
+            )
             lines.sink_to(sink.build())
             client = lines.get_execution_environment().execute_async()
             if not moves_left or not (savepoint := self._stop(client)):
                 client.get_job_execution_result().result()
                 break
-        written = [path for path in Path(self._folder, "out").rglob("*") if path.is_file()]
+        written = [path for path in Path(self._directory, "out").rglob("*") if path.is_file()]
         assert not [path for path in written if path.name.startswith(".")], "hidden files are left"
         return Counter(
             ast.literal_eval(line) for path in written for line in path.read_text().splitlines()
@@ -551,7 +553,7 @@ class Job:
         while client.get_job_status().result().name != "FINISHED":
             time.sleep(after_s)
             try:
-                savepoint: str = client.stop_with_savepoint(False, self._folder).result()
+                savepoint: str = client.stop_with_savepoint(False, self._directory).result()
                 return savepoint
             except FlowyarnError:
                 continue  # it does not run yet, is restarted, or ends
@@ -563,7 +565,7 @@ class Job:
         parallelism = pick([1, 1, 2, 2, 3])
         for key, values in {
             "state.backend.type": ["hashmap", "rocksdb"],
-            "python.column-functions.enabled": ["true", "false"],
+            "python.vectorization.enabled": ["true", "false"],
             "pipeline.object-reuse": ["false", "false", "true"],
             "execution.buffer-timeout.interval": ["0 ms", "100 ms"],
             "pipeline.operator-chaining.enabled": ["true", "true", "false"],
@@ -591,7 +593,7 @@ class Job:
             kind = None if self._source == "collection" else RECORD
             stream = env.from_collection(self.records, kind)
             return stream.rebalance() if self._source == "rebalanced" else stream
-        path = Path(self._folder, "records")
+        path = Path(self._directory, "records")
         path.write_text("".join(f"{k},{n},{v}\n" for k, n, v in self.records))
         return env.read_text_file(str(path)).map(
             lambda line: (line.split(",")[0], int(line.split(",")[1]), int(line.split(",")[2]))
@@ -599,11 +601,11 @@ class Job:
 
     def _accident(self, dies: bool) -> Callable[[Record], Record]:
         """Gives records as they are, slowly enough for something to happen."""
-        folder, failures = self._folder, self._failures
+        directory, failures = self._directory, self._failures
 
         def accident(record: Record) -> Record:
             number = record[1]
-            if number in failures and not (tried := Path(folder, f"tried {number}")).exists():
+            if number in failures and not (tried := Path(directory, f"tried {number}")).exists():
                 tried.touch()
                 if dies and failures[number]:
                     os.kill(os.getpid(), signal.SIGKILL)
@@ -618,8 +620,8 @@ class Job:
 def differences(seed: int, jobs: int) -> Iterator[str]:
     """Run jobs; what is wrong with them."""
     for one in range(seed, seed + jobs):
-        with tempfile.TemporaryDirectory() as folder:
-            job = Job(one, folder)
+        with tempfile.TemporaryDirectory() as directory:
+            job = Job(one, directory)
             try:
                 found = job.run()
             except FlowyarnError as error:

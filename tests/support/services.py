@@ -1,4 +1,4 @@
-"""Real servers for tests, started by scripts/services, each in a folder of its own."""
+"""Real servers for tests, started by scripts/services, each in a directory of its own."""
 
 from __future__ import annotations
 
@@ -28,17 +28,17 @@ SERVICES = Path(__file__).parents[2] / "scripts" / "services"
 
 
 @contextmanager
-def service_folder() -> Iterator[Path]:
-    """A new folder for servers, until the end.
+def service_directory() -> Iterator[Path]:
+    """A new directory for servers, until the end.
 
     Root's servers run with accounts of their own, to whom `tmp_path` and `TMPDIR` are closed.
     """
-    folder = scratch_directory()
-    folder.chmod(0o711)
+    directory = scratch_directory()
+    directory.chmod(0o711)
     try:
-        yield folder
+        yield directory
     finally:
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
 
 
 class Service:
@@ -46,20 +46,20 @@ class Service:
 
     Args:
         name: as `scripts/services` has it.
-        folder: for its data, see `service_folder`.
+        directory: for its data, see `service_directory`.
 
     Attributes:
         port: its first port.
     """
 
-    def __init__(self, name: str, folder: Path) -> None:
+    def __init__(self, name: str, directory: Path) -> None:
         self.port = free_port(count=3)
-        self.folder = folder / name
+        self.directory = directory / name
         self._name = name
         self._has_started = False
         self._environ = {
             **os.environ,
-            "FLOW_SERVICES_DIR": str(folder),
+            "FLOW_SERVICES_DIR": str(directory),
             "FLOW_SERVICES_PORT": str(self.port),
         }
 
@@ -67,8 +67,8 @@ class Service:
     @contextmanager
     def running(cls, name: str, *flags: str) -> Iterator[Self]:
         """Run a new server in a new directory for the duration of a `with` block."""
-        with service_folder() as folder:
-            server = cls(name, folder)
+        with service_directory() as directory:
+            server = cls(name, directory)
             server.start(*flags)
             try:
                 yield server
@@ -98,7 +98,7 @@ class Service:
 
     def signal(self, number: signal.Signals) -> None:
         """Send the server a signal."""
-        own = self.folder / "data" / "server.pid"  # where a launcher stands between
+        own = self.directory / "data" / "server.pid"  # where a launcher stands between
         os.kill(int(own.read_text()) if own.exists() else self._started, number)
 
     @property
@@ -114,7 +114,7 @@ class Service:
 
     @property
     def _started(self) -> int:
-        return int((self.folder / "pid").read_text())
+        return int((self.directory / "pid").read_text())
 
     def _script(self, action: str, *flags: str, **settings: str) -> CompletedProcess[str]:
         command = [str(SERVICES), action, self._name, *flags]

@@ -28,7 +28,7 @@ _OPENED_SUN: Final = ("sun.nio.ch", "sun.util.calendar")
 
 
 class Spark:
-    """A session. Its catalog `lake` has Iceberg tables; a Delta table is delta.`/its/folder`."""
+    """A session. Its catalog `lake` has Iceberg tables; a Delta table is delta.`/its/directory`."""
 
     def __init__(self, process: subprocess.Popen[str], log: Path) -> None:
         self._process = process
@@ -44,11 +44,11 @@ class Spark:
 
 
 @contextmanager
-def running_spark(folder: Path, metastore_port: int) -> Iterator[Spark]:
+def running_spark(directory: Path, metastore_port: int) -> Iterator[Spark]:
     """Spark in one process, which Maven fetches the first time (250 MB).
 
     Args:
-        folder: for its log and temporary files.
+        directory: for its log and temporary files.
         metastore_port: of the Hive Metastore that knows the Iceberg tables.
     """
     require_java()
@@ -73,13 +73,13 @@ def running_spark(folder: Path, metastore_port: int) -> Iterator[Spark]:
     command.append("-XX:ReservedCodeCacheSize=256m")
     command += [f"--add-opens=java.base/{one}=ALL-UNNAMED" for one in (*_OPENED, *_OPENED_SUN)]
     command += [f"-Dspark.{key}={value}" for key, value in settings.items()]
-    command += [f"-Djava.io.tmpdir={folder}", "-cp", f"{_jars()}/*"]
+    command += [f"-Djava.io.tmpdir={directory}", "-cp", f"{_jars()}/*"]
     command.append(str(Path(__file__).with_name("SparkSql.java")))
-    log, pipe = folder / "spark.log", subprocess.PIPE
+    log, pipe = directory / "spark.log", subprocess.PIPE
     with (
         log.open("w") as errors,
         subprocess.Popen(
-            command, cwd=folder, stdin=pipe, stdout=pipe, stderr=errors, encoding="utf-8"
+            command, cwd=directory, stdin=pipe, stdout=pipe, stderr=errors, encoding="utf-8"
         ) as process,
     ):
         try:
@@ -89,7 +89,7 @@ def running_spark(folder: Path, metastore_port: int) -> Iterator[Spark]:
 
 
 def _jars() -> Path:
-    """The folder that has them."""
+    """The directory that has them."""
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "flowyarn")
     cache.mkdir(parents=True, exist_ok=True)
     jars, part = cache / f"spark-{VERSION}", cache / f"spark-{VERSION}.part"

@@ -38,14 +38,14 @@ class StandaloneCluster:
     ) -> None:
         self._prepare = prepare
         self.slot_count = task_managers * slots
-        self.folder = scratch_directory()
-        (self.folder / "conf").mkdir(parents=True)
+        self.directory = scratch_directory()
+        (self.directory / "conf").mkdir(parents=True)
         self.rest_port = free_port()
-        (self.folder / "conf" / "flow-conf.yaml").write_text(
+        (self.directory / "conf" / "flow-conf.yaml").write_text(
             f"jobmanager.rpc.port: {free_port()}\n"
             f"rest.port: {self.rest_port}\n"
             f"taskmanager.numberOfTaskSlots: {slots}\n"
-            f"security.internal.secret-file: {self.folder}/secret\n{options}\n"
+            f"security.internal.secret-file: {self.directory}/secret\n{options}\n"
         )
         #: What a client needs to find it.
         self.client_options = {"rest.address": "localhost", "rest.port": str(self.rest_port)}
@@ -65,12 +65,12 @@ class StandaloneCluster:
         self.task_manager = self._start("task_manager")
 
     def _start(self, module: str, *arguments: str) -> subprocess.Popen[bytes]:
-        ready = self.folder / f"{module}.ready"
+        ready = self.directory / f"{module}.ready"
         ready.unlink(missing_ok=True)
-        environ = {**os.environ, "FLOW_READY_FILE": str(ready), "TMPDIR": str(self.folder)}
+        environ = {**os.environ, "FLOW_READY_FILE": str(ready), "TMPDIR": str(self.directory)}
         command = [sys.executable, "-m", f"flowyarn_engine.entrypoint.{module}"]
-        command += ["--configDir", str(self.folder / "conf"), *arguments]
-        with (self.folder / f"{module}.out").open("ab") as out:
+        command += ["--configDir", str(self.directory / "conf"), *arguments]
+        with (self.directory / f"{module}.out").open("ab") as out:
             process = subprocess.Popen(
                 command, stdout=out, stderr=out, env=environ, preexec_fn=self._prepare
             )
@@ -88,7 +88,7 @@ class StandaloneCluster:
         return [one for one in others if one.poll() is None]
 
     def output(self, module: str = "task_manager") -> str:
-        return (self.folder / f"{module}.out").read_text()
+        return (self.directory / f"{module}.out").read_text()
 
     def environment(self, parallelism: int = 2) -> StreamExecutionEnvironment:
         env = StreamExecutionEnvironment.create_remote_environment("localhost", self.rest_port)
@@ -109,7 +109,7 @@ class StandaloneCluster:
             except subprocess.TimeoutExpired:
                 process.kill()
                 late.append(process.args)
-        for log in sorted(self.folder.glob("*.out")):  # pytest shows this output after a failure
+        for log in sorted(self.directory.glob("*.out")):  # pytest shows this output after a failure
             print(f"--- {log.name} ---", *log.read_text().splitlines()[-LOG_LINES:], sep="\n")
-        shutil.rmtree(self.folder)
+        shutil.rmtree(self.directory)
         assert not late, f"did not end when told to: {late}"

@@ -26,7 +26,7 @@ from flowyarn_engine.network.handshake import DATA_PROTOCOL
 #: nobody.
 UID = 65534
 #: How long an attempt waits for an answer.
-PATIENCE_S = 3.0
+RETRY_TIMEOUT_S = 3.0
 
 T = TypeVar("T")
 
@@ -64,7 +64,7 @@ def as_stranger(function: Callable[..., T], *arguments: Any) -> T:
 # ------------------------------------------------------------------------------------ over sockets
 
 
-def say(address: Any, data: bytes, wait_s: float = PATIENCE_S, *, tls: bool = False) -> bytes:
+def say(address: Any, data: bytes, wait_s: float = RETRY_TIMEOUT_S, *, tls: bool = False) -> bytes:
     """All that is answered to some bytes, until the other side closes or says no more.
 
     Args:
@@ -95,7 +95,7 @@ def say(address: Any, data: bytes, wait_s: float = PATIENCE_S, *, tls: bool = Fa
 
 
 def say_each(
-    address: Any, pieces: Iterable[bytes], wait_s: float = PATIENCE_S, *, tls: bool = False
+    address: Any, pieces: Iterable[bytes], wait_s: float = RETRY_TIMEOUT_S, *, tls: bool = False
 ) -> list[bytes]:
     """What is answered to each of them, on connections of their own that are open all at once."""
     with ThreadPoolExecutor(16) as pool:
@@ -140,7 +140,7 @@ def wrong_proof(address: Any) -> bytes:
     """What a slot answers to one that shakes hands but does not know the secret."""
     family = socket.AF_UNIX if isinstance(address, str) else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as connection:
-        connection.settimeout(PATIENCE_S)
+        connection.settimeout(RETRY_TIMEOUT_S)
         try:
             connection.connect(address)
             versions = (DATA_PROTOCOL, *sys.version_info[:2])
@@ -182,7 +182,7 @@ def idle_connections(address: Any, data: bytes, count: int) -> Iterator[None]:
         connections = []
         with suppress(OSError):  # the server may refuse or close connections
             for _ in range(count):
-                connections.append(socket.create_connection(address, timeout=PATIENCE_S))
+                connections.append(socket.create_connection(address, timeout=RETRY_TIMEOUT_S))
                 connections[-1].sendall(data)
         holder_end.sendall(b"r")  # ready
         holder_end.recv(1)

@@ -15,19 +15,19 @@ _ROOM_BYTES = 1 << 30
 
 
 @pytest.fixture(scope="session", autouse=True)
-def temporary_folder_in_memory(temporary_folder: None) -> Iterator[None]:
+def temporary_directory_in_memory(temporary_directory: None) -> Iterator[None]:
     """Temporary files lie in memory where there is room: RocksDB waits for the disk several times
     whenever it is opened, which is most of what tests of operators would do.
     """
     if not os.access(MEMORY, os.W_OK) or shutil.disk_usage(MEMORY).free < _ROOM_BYTES:
         yield
         return
-    folder = scratch_directory(MEMORY)
+    directory = scratch_directory(MEMORY)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("TMPDIR", str(folder))
+        patch.setenv("TMPDIR", str(directory))
         patch.setattr(tempfile, "tempdir", None)
         yield
-    shutil.rmtree(folder, ignore_errors=True)
+    shutil.rmtree(directory, ignore_errors=True)
 
 
 @pytest.fixture(autouse=True)

@@ -14,7 +14,7 @@ from deadline import DEADLINE_S
 from flowyarn.table import connectors
 from flowyarn.table.formats import base as formats
 from flowyarn.version import __version__
-from tests.support.figures import import_circles
+from tests.support.code_metrics import import_circles
 
 HOME = Path(__file__).parents[2]
 

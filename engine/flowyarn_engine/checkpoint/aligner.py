@@ -4,8 +4,9 @@ Events in, commands out; no clock, no I/O. Everything before a checkpoint's barr
 With exactly-once, an input whose barrier has come is blocked until those of all others have; with
 at-least-once nothing is ever blocked, and records behind a barrier may count twice after a failure.
 
-A task takes no input from its cut until the barrier has left it, so `Unblock` may follow `Cut`.
-Barriers overtake each other nowhere: one of a newer checkpoint says that the older was given up.
+A task takes no input from its cut until the barrier has left it, so `Unblock` may follow
+`TakeSnapshot`. Barriers overtake each other nowhere: one of a newer checkpoint says that the older
+was given up.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ class Unblock(Struct, frozen=True):
     channels: tuple[int, ...]
 
 
-class Cut(Struct, frozen=True):
+class TakeSnapshot(Struct, frozen=True):
     """All that belongs to the checkpoint was processed: take the state, pass the barrier on."""
 
     checkpoint_id: int
@@ -64,7 +65,7 @@ class Decline(Struct, frozen=True):
     reason: str
 
 
-Command = Block | Unblock | Cut | Decline
+Command = Block | Unblock | TakeSnapshot | Decline
 
 # ------------------------------------------------------------------------------------ the core
 
@@ -110,7 +111,7 @@ class Aligner:
         if self._ended:
             return commands + self._decline()
         if len(self._arrived | {channel}) == self._channels:
-            return [*commands, Cut(checkpoint_id), *self._release()]
+            return [*commands, TakeSnapshot(checkpoint_id), *self._release()]
         self._arrived.add(channel)
         if self._exactly_once:
             commands.append(Block(channel))

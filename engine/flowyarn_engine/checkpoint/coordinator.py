@@ -3,7 +3,7 @@
 Events in, commands out; no clock, no I/O. What it promises:
 - one checkpoint at a time: a savepoint, or the next that is due, waits for the one under way;
 - an id is used once; what comes for a checkpoint that was given up changes nothing;
-- coordinators (split enumerators, say) are cut before the first task is, see `_cut`;
+- coordinators (split enumerators, say) are cut before the first task is, see `_start_snapshots`;
 - `Notify(completed=True)` comes after the store said that the checkpoint is published;
 - while the job runs, only the store says how a publication ends: no timeout does. If the job stops
   meanwhile, what it is restored from is up to the store, see `CheckpointStore.take_over`;
@@ -21,30 +21,30 @@ from msgspec import Struct, field
 
 from flowyarn_engine.checkpoint.messages import (
     Acknowledged,
-    Asked,
+    CheckpointRequested,
     Command,
-    CoordinatorCut,
-    CutCoordinators,
+    CoordinatorSnapshot,
     Declined,
+    DirectoryCreated,
     EndJob,
     EndSources,
     Event,
     FailJob,
-    FolderMade,
     InputEnded,
-    MakeFolder,
+    MakeDirectory,
     Notify,
     NotPublished,
     Publish,
     Published,
     Savepoint,
     SavepointEnded,
+    SavepointRequested,
+    SnapshotCoordinators,
     Started,
     Stopped,
     Sweep,
     TimerFired,
     Trigger,
-    Wanted,
 )
 from flowyarn_engine.rpc.commands import StartTimer, StopTimer, TimerKey
 
@@ -78,7 +78,7 @@ class PendingCheckpoint(Struct, eq=False):
     Attributes:
         job: whose tasks and coordinators take part.
         last: it began after the end of all input.
-        folder_made, coordinators, snapshots: what has come.
+        directory_made, coordinators, snapshots: what has come.
         triggered: the tasks know of it.
         publishing: all is there; the store has the word.
     """
@@ -88,7 +88,7 @@ class PendingCheckpoint(Struct, eq=False):
     started_ms: int
     savepoint: Savepoint | None
     last: bool
-    folder_made: bool = False
+    directory_made: bool = False
     triggered: bool = False
     publishing: bool = False
     coordinators: dict[str, bytes] = field(default_factory=dict)
@@ -135,9 +135,9 @@ class CheckpointCoordinator:
                 self._stop(event.reason)
             case TimerFired():
                 self._timer_fired(event.at_ms)
-            case Asked():
+            case SavepointRequested():
                 self._asked(event)
-            case Wanted():
+            case CheckpointRequested():
                 self._due_ms = min(self._due_ms, event.at_ms + self._settings.min_pause_ms)
                 self._go_on(event.at_ms)
             case InputEnded():
@@ -182,9 +182,9 @@ class CheckpointCoordinator:
         self._next_id += 1
         self.pending = PendingCheckpoint(checkpoint_id, job, at_ms, savepoint, self._input_ended)
         self._commands.append(StartTimer(self._timer, self._settings.timeout_ms))
-        self._commands.append(MakeFolder(checkpoint_id, savepoint))
+        self._commands.append(MakeDirectory(checkpoint_id, savepoint))
         if job.coordinators:
-            self._commands.append(CutCoordinators(checkpoint_id, tuple(job.coordinators)))
+            self._commands.append(SnapshotCoordinators(checkpoint_id, tuple(job.coordinators)))
 
     def _timer_fired(self, at_ms: int) -> None:
         pending = self.pending
@@ -198,7 +198,7 @@ class CheckpointCoordinator:
                 late = tuple(task for task in pending.job.tasks if task not in pending.snapshots)
                 self._failed(pending, self._waited_for(pending), at_ms, late)
 
-    def _asked(self, event: Asked) -> None:
+    def _asked(self, event: SavepointRequested) -> None:
         if self._job is None:
             reason = "the job's tasks do not all run"
             self._commands.append(SavepointEnded(event.savepoint, reason))
@@ -218,23 +218,25 @@ class CheckpointCoordinator:
                 self._failed(pending, event.reason, event.at_ms)
             case Declined() if not pending.publishing:
                 self._failed(pending, event.reason, event.at_ms)
-            case FolderMade():
-                pending.folder_made = True
-                self._cut(pending)
-            case CoordinatorCut():
+            case DirectoryCreated():
+                pending.directory_made = True
+                self._start_snapshots(pending)
+            case CoordinatorSnapshot():
                 pending.coordinators[event.operator_id] = event.state
-                self._cut(pending)
+                self._start_snapshots(pending)
             case Acknowledged():
                 self._acknowledged(pending, event)
 
-    def _cut(self, pending: PendingCheckpoint) -> None:
+    def _start_snapshots(self, pending: PendingCheckpoint) -> None:
         """Let the tasks begin when the coordinators have.
 
         What a coordinator sends after its cut bears the checkpoint's id, so a task can hold it back
         until its own cut. In the other order, a split sent to a task that had cut would be in no
         state at all.
         """
-        whole = pending.folder_made and len(pending.coordinators) == len(pending.job.coordinators)
+        whole = pending.directory_made and len(pending.coordinators) == len(
+            pending.job.coordinators
+        )
         if whole and not pending.triggered:
             pending.triggered = True
             trigger = Trigger(
@@ -338,25 +340,25 @@ class CheckpointCoordinator:
     def _waited_for(self, pending: PendingCheckpoint) -> str:
         """Who has not answered in time."""
         missing = waits_for(
-            pending.job, pending.folder_made, pending.coordinators, pending.snapshots
+            pending.job, pending.directory_made, pending.coordinators, pending.snapshots
         )
         return f"it was not complete after {self._settings.timeout_ms} ms: it waits for {missing}"
 
 
 def waits_for(
-    job: Started, folder_made: bool, coordinators: Collection[str], tasks: Collection[str]
+    job: Started, directory_made: bool, coordinators: Collection[str], tasks: Collection[str]
 ) -> str:
     """Whom a checkpoint waits for, by name; empty if all have done their part.
 
     Args:
         job: who takes part.
-        folder_made: the store has made its folder.
+        directory_made: the store has made its directory.
         coordinators, tasks: the ids of those that have answered.
     """
     missing = _missing(job.coordinators, coordinators)
     if missing:
         return f"the coordinators of {missing}"
-    return _missing(job.tasks, tasks) if folder_made else "its folder"
+    return _missing(job.tasks, tasks) if directory_made else "its directory"
 
 
 def _missing(names: Mapping[str, str], answered: Collection[str]) -> str:

@@ -109,7 +109,7 @@ class DeadLetterStore:
         return self._files.read(path) if self._files.exists(path) else None
 
     def _publish(self, name: str, data: bytes) -> None:
-        self._files.make_folders(self.path, self._mode)
+        self._files.make_directories(self.path, self._mode)
         partial = join(self.path, f".{random_id()}")
         self._files.create(partial, data)
         self._files.rename(partial, join(self.path, name))

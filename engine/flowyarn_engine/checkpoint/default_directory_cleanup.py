@@ -1,6 +1,7 @@
-"""What jobs that have ended leave of their checkpoints, where nobody has named a folder for them.
+"""What jobs that have ended leave of their checkpoints, where nobody has named a directory for
+them.
 
-Who does not know of that folder will not clean up there.
+Who does not know of that directory will not clean up there.
 """
 
 from __future__ import annotations
@@ -13,16 +14,16 @@ from pathlib import Path
 logger = logging.getLogger(__name__)
 
 
-def limit_leftovers(folder: Path, bytes_max: int, newest: str) -> None:
+def limit_leftovers(directory: Path, bytes_max: int, newest: str) -> None:
     """Remove what was left first, until all that was left takes no more than `bytes_max`.
 
     Args:
-        folder: has a folder for each job. Those that somebody leads (checkpoint/store.py) are not
-            counted, and stay.
+        directory: has a directory for each job. Those that somebody leads (checkpoint/store.py) are
+            not counted, and stay.
         newest: the job that has just ended: it stays in any case.
     """
     left = []
-    for job in os.scandir(folder):
+    for job in os.scandir(directory):
         has_foreign_files = any(Path(job.path).glob("savepoint-*"))
         is_left = any(Path(job.path).glob("chk-*")) and not any(Path(job.path).glob("leader-*"))
         if job.is_dir(follow_symlinks=False) and is_left and not has_foreign_files:
@@ -37,7 +38,7 @@ def limit_leftovers(folder: Path, bytes_max: int, newest: str) -> None:
         shutil.rmtree(job.path, ignore_errors=True)
         logger.warning(
             "checkpoints of a job that has ended are removed, all together take too much "
-            "(execution.checkpointing.left-behind.max-size) job=%s bytes=%d",
+            "(execution.checkpointing.default-dir.max-size) job=%s bytes=%d",
             job.name,
             size,
         )

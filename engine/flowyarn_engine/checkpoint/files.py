@@ -1,6 +1,6 @@
 """What checkpoints need of a file system: the one place of this package that does I/O.
 
-Nothing here makes a folder that is missing, but where it is asked to: see store.py for why.
+Nothing here makes a directory that is missing, but where it is asked to: see store.py for why.
 """
 
 from __future__ import annotations
@@ -30,36 +30,36 @@ PRIVATE: Final = 0o700
 
 
 class Files(Protocol):
-    """What checkpoints need of a file system; all but `make_folders` want the parent to exist.
+    """What checkpoints need of a file system; all but `make_directories` want the parent to exist.
 
     A new file or directory takes its permissions from its parent directory.
 
     All methods raise FlowyarnError if something goes wrong, or may have.
     """
 
-    def make_folder(self, path: str) -> None:
-        """Make a folder where nothing is yet."""
+    def make_directory(self, path: str) -> None:
+        """Make a directory where nothing is yet."""
 
-    def make_folders(self, path: str, mode: int | None = None) -> None:
+    def make_directories(self, path: str, mode: int | None = None) -> None:
         """Create a directory and its missing parents. `mode` applies only if it is new."""
 
     def create(self, path: str, data: bytes) -> None:
         """Write a file where nothing is yet; it is on disk when this returns."""
 
     def rename(self, source: str, target: str) -> None:
-        """Give a file or folder another path, where nothing is yet; atomically."""
+        """Give a file or directory another path, where nothing is yet; atomically."""
 
-    def set_aside(self, path: str, target: str) -> None:
+    def move_away(self, path: str, target: str) -> None:
         """Rename what is to be removed; remove it where renaming would copy it."""
 
     def remove(self, path: str) -> None:
-        """Remove a file, or a folder with all that it holds; nothing there is fine."""
+        """Remove a file, or a directory with all that it holds; nothing there is fine."""
 
     def exists(self, path: str) -> bool:
         """Whether there is something at that path."""
 
     def names(self, path: str) -> list[str]:
-        """What is in a folder, by name; a folder that is missing has nothing in it."""
+        """What is in a directory, by name; a directory that is missing has nothing in it."""
 
     def read(self, path: str) -> bytes:
         """All of a file."""
@@ -74,12 +74,12 @@ class Files(Protocol):
 class LocalFiles:
     """The disk of this machine, or what is mounted there."""
 
-    def make_folder(self, path: str) -> None:
-        """Make a folder where nothing is yet."""
+    def make_directory(self, path: str) -> None:
+        """Make a directory where nothing is yet."""
         with writing(path):
             _make_directory(local_path(path), _parent_mode(local_path(path)))
 
-    def make_folders(self, path: str, mode: int | None = None) -> None:
+    def make_directories(self, path: str, mode: int | None = None) -> None:
         """Create a directory and its missing parents. `mode` applies only if it is new."""
         with writing(path):
             local = local_path(path).rstrip("/") or "/"
@@ -97,7 +97,7 @@ class LocalFiles:
             os.fsync(file.fileno())
 
     def rename(self, source: str, target: str) -> None:
-        """Give a file or folder another path, where nothing is yet; atomically.
+        """Give a file or directory another path, where nothing is yet; atomically.
 
         The operating system would replace a file, so this one looks first.
         """
@@ -105,18 +105,18 @@ class LocalFiles:
             if os.path.lexists(local_path(target)):
                 raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST))
             os.rename(local_path(source), local_path(target))
-            folder = os.open(os.path.dirname(local_path(target)), os.O_RDONLY)
+            directory = os.open(os.path.dirname(local_path(target)), os.O_RDONLY)
             try:
-                os.fsync(folder)  # without this the name is lost if the machine stops now
+                os.fsync(directory)  # without this the name is lost if the machine stops now
             finally:
-                os.close(folder)
+                os.close(directory)
 
-    def set_aside(self, path: str, target: str) -> None:
+    def move_away(self, path: str, target: str) -> None:
         """Rename what is to be removed."""
         self.rename(path, target)
 
     def remove(self, path: str) -> None:
-        """Remove a file, or a folder with all that it holds; nothing there is fine."""
+        """Remove a file, or a directory with all that it holds; nothing there is fine."""
         with writing(path):
             local = local_path(path)
             if os.path.isdir(local):
@@ -134,7 +134,7 @@ class LocalFiles:
             return True
 
     def names(self, path: str) -> list[str]:
-        """What is in a folder, by name; a folder that is missing has nothing in it."""
+        """What is in a directory, by name; a directory that is missing has nothing in it."""
         with reading(path):
             try:
                 return sorted(os.listdir(local_path(path)))

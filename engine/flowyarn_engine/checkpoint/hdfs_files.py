@@ -21,17 +21,17 @@ class HdfsFiles:
     def __init__(self, timeout: float = remote.TIMEOUT) -> None:
         self._timeout = timeout
 
-    def make_folder(self, path: str) -> None:
-        """Make a folder where nothing is yet.
+    def make_directory(self, path: str) -> None:
+        """Make a directory where nothing is yet.
 
-        The NameNode is content with a folder that exists, so this one looks first. Whoever makes
+        The NameNode is content with a directory that exists, so this one looks first. Whoever makes
         the same one at the same moment is not noticed.
         """
         if self.exists(path):
             raise hdfs.HdfsExistsError(f"{path} exists already on HDFS")
         self._ask("mkdirs", path, self._parent_mode(path), False)
 
-    def make_folders(self, path: str, mode: int | None = None) -> None:
+    def make_directories(self, path: str, mode: int | None = None) -> None:
         """Create a directory and its missing parents. `mode` applies only if it is new."""
         if mode is None:
             self._ask("mkdirs", path, 0o755, True)
@@ -48,16 +48,16 @@ class HdfsFiles:
             file.write(data)
 
     def rename(self, source: str, target: str) -> None:
-        """Give a file or folder another path, where nothing is yet; atomically."""
+        """Give a file or directory another path, where nothing is yet; atomically."""
         client, paths = hdfs.filesystem(target).client, (_plain(source), _plain(target))
         self._answer(target, lambda: client.rename(*paths, False))
 
-    def set_aside(self, path: str, target: str) -> None:
+    def move_away(self, path: str, target: str) -> None:
         """Rename what is to be removed."""
         self.rename(path, target)
 
     def remove(self, path: str) -> None:
-        """Remove a file, or a folder with all that it holds; nothing there is fine."""
+        """Remove a file, or a directory with all that it holds; nothing there is fine."""
         self._ask("delete", path, True)
 
     def exists(self, path: str) -> bool:
@@ -69,7 +69,7 @@ class HdfsFiles:
         return True
 
     def names(self, path: str) -> list[str]:
-        """What is in a folder, by name; a folder that is missing has nothing in it."""
+        """What is in a directory, by name; a directory that is missing has nothing in it."""
         client = hdfs.filesystem(path).client
         try:
             statuses = remote.answer(

@@ -17,10 +17,10 @@ from flowyarn_engine.checkpoint.coordinator import waits_for
 from flowyarn_engine.checkpoint.messages import (
     Acknowledged,
     Command,
-    CoordinatorCut,
+    CoordinatorSnapshot,
+    DirectoryCreated,
     Event,
-    FolderMade,
-    MakeFolder,
+    MakeDirectory,
     Notify,
     Published,
     Savepoint,
@@ -56,7 +56,7 @@ class CheckpointRecord(Struct, eq=False):
     Attributes:
         job: the tasks and coordinators that take part.
         savepoint: who has a copy of it, if somebody wanted one.
-        folder_made, coordinators, parts: what has come; parts by attempt id.
+        directory_made, coordinators, parts: what has come; parts by attempt id.
         state_bytes: of all tasks that have acknowledged it.
         stored_bytes: what of that earlier checkpoints had not stored.
         ended_ms: when it was complete or given up; -1 while it is in progress.
@@ -69,7 +69,7 @@ class CheckpointRecord(Struct, eq=False):
     savepoint: Savepoint | None
     started_ms: int
     status: CheckpointStatus = CheckpointStatus.IN_PROGRESS
-    folder_made: bool = False
+    directory_made: bool = False
     coordinators: set[str] = field(default_factory=set)
     parts: dict[str, TaskPart] = field(default_factory=dict)
     state_bytes: int = 0
@@ -85,15 +85,15 @@ class CheckpointRecord(Struct, eq=False):
 
     def waits_for(self) -> str:
         """Whom it waits for now, by name."""
-        missing = waits_for(self.job, self.folder_made, self.coordinators, self.parts)
+        missing = waits_for(self.job, self.directory_made, self.coordinators, self.parts)
         return missing or "its metadata to be written"
 
-    def answered(self, event: FolderMade | CoordinatorCut | Acknowledged) -> None:
+    def answered(self, event: DirectoryCreated | CoordinatorSnapshot | Acknowledged) -> None:
         """Take note of an answer; those of strangers, and repeated ones, change nothing."""
         match event:
-            case FolderMade():
-                self.folder_made = True
-            case CoordinatorCut():
+            case DirectoryCreated():
+                self.directory_made = True
+            case CoordinatorSnapshot():
                 self.coordinators.add(event.operator_id)
             case Acknowledged() if (
                 event.attempt_id in self.job.tasks and event.attempt_id not in self.parts
@@ -148,15 +148,15 @@ class CheckpointHistory:
         self._job: Started | None = None
         self._now_ms = 0
 
-    def has_complete(self, folder: str) -> bool:
-        """Whether the job has a complete checkpoint in its folder."""
-        own = (restore.path.rpartition("/")[0] == folder for restore in self.restores)
+    def has_complete(self, directory: str) -> bool:
+        """Whether the job has a complete checkpoint in its directory."""
+        own = (restore.path.rpartition("/")[0] == directory for restore in self.restores)
         return self.last_completed is not None or any(own)
 
     def observe(self, event: Event, commands: Iterable[Command]) -> None:
         """Take note of an event that the core has handled, and of the commands that it gave."""
         match event:
-            case FolderMade() | CoordinatorCut() | Acknowledged():
+            case DirectoryCreated() | CoordinatorSnapshot() | Acknowledged():
                 record = self.in_progress
                 if record is not None and record.checkpoint_id == event.checkpoint_id:
                     record.answered(event)
@@ -164,11 +164,11 @@ class CheckpointHistory:
                 self._job = event
             case Published():
                 self._complete_after_all(event.checkpoint_id)
-        if not isinstance(event, FolderMade | CoordinatorCut):
+        if not isinstance(event, DirectoryCreated | CoordinatorSnapshot):
             self._now_ms = event.at_ms
         for command in commands:
             match command:
-                case MakeFolder():
+                case MakeDirectory():
                     self._begun(command)
                 case Notify():
                     self._ended(command)
@@ -190,9 +190,9 @@ class CheckpointHistory:
                 if self.last_failed is record:
                     self.last_failed = None
 
-    def _begun(self, command: MakeFolder) -> None:
+    def _begun(self, command: MakeDirectory) -> None:
         assert self._job is not None, "no checkpoint begins before the job has"
-        savepoint = command.savepoint if command.savepoint and command.savepoint.folder else None
+        savepoint = command.savepoint if command.savepoint and command.savepoint.directory else None
         record = CheckpointRecord(command.checkpoint_id, self._job, savepoint, self._now_ms)
         self.in_progress = record
         self.checkpoints.append(record)

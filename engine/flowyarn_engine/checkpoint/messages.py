@@ -17,7 +17,7 @@ class Savepoint(Struct, frozen=True):
 
     Attributes:
         request_id: names the request in the answer.
-        folder: where a copy of it is written that is his; "": he wants none.
+        directory: where a copy of it is written that is his; "": he wants none.
         stop: the job ends with it: tasks hold still behind the cut.
         drain: the sources end first, and it waits until all input was processed.
         cancel: a job that ends with it is cancelled then.
@@ -26,7 +26,7 @@ class Savepoint(Struct, frozen=True):
     """
 
     request_id: str
-    folder: str = ""
+    directory: str = ""
     stop: bool = False
     drain: bool = False
     cancel: bool = False
@@ -76,14 +76,14 @@ class TimerFired(Struct, frozen=True):
     at_ms: int
 
 
-class Asked(Struct, frozen=True):
+class SavepointRequested(Struct, frozen=True):
     """Somebody wants a savepoint."""
 
     savepoint: Savepoint
     at_ms: int
 
 
-class Wanted(Struct, frozen=True):
+class CheckpointRequested(Struct, frozen=True):
     """The job is held up until the next checkpoint is complete."""
 
     at_ms: int
@@ -95,13 +95,13 @@ class InputEnded(Struct, frozen=True):
     at_ms: int
 
 
-class FolderMade(Struct, frozen=True):
-    """The store has the checkpoint's folder: the id is taken."""
+class DirectoryCreated(Struct, frozen=True):
+    """The store has the checkpoint's directory: the id is taken."""
 
     checkpoint_id: int
 
 
-class CoordinatorCut(Struct, frozen=True):
+class CoordinatorSnapshot(Struct, frozen=True):
     """A coordinator gave its state, and stamps what it sends from now on."""
 
     checkpoint_id: int
@@ -127,7 +127,9 @@ class Declined(Struct, frozen=True):
 
 
 class Published(Struct, frozen=True):
-    """The checkpoint is complete, in the savepoint's folder too, and stays so whatever happens."""
+    """The checkpoint is complete, in the savepoint's directory too, and stays so whatever
+    happens.
+    """
 
     checkpoint_id: int
     at_ms: int
@@ -145,11 +147,11 @@ Event = (
     Started
     | Stopped
     | TimerFired
-    | Asked
-    | Wanted
+    | SavepointRequested
+    | CheckpointRequested
     | InputEnded
-    | FolderMade
-    | CoordinatorCut
+    | DirectoryCreated
+    | CoordinatorSnapshot
     | Acknowledged
     | Declined
     | Published
@@ -159,8 +161,10 @@ Event = (
 # ----------------------------------------------------------------------------------- commands
 
 
-class MakeFolder(Struct, frozen=True):
-    """Make the checkpoint's folder, and the savepoint's; `FolderMade` or `Declined` answers."""
+class MakeDirectory(Struct, frozen=True):
+    """Make the checkpoint's directory, and the savepoint's; `DirectoryCreated` or `Declined`
+    answers.
+    """
 
     checkpoint_id: int
     savepoint: Savepoint | None
@@ -172,8 +176,8 @@ class EndSources(Struct, frozen=True):
     attempt_ids: tuple[str, ...]
 
 
-class CutCoordinators(Struct, frozen=True):
-    """Ask coordinators for their state; `CoordinatorCut` or `Declined` answers, for each."""
+class SnapshotCoordinators(Struct, frozen=True):
+    """Ask coordinators for their state; `CoordinatorSnapshot` or `Declined` answers, for each."""
 
     checkpoint_id: int
     operator_ids: tuple[str, ...]
@@ -223,7 +227,7 @@ class Sweep(Struct, frozen=True):
 
 
 class SavepointEnded(Struct, frozen=True):
-    """Answer who asked for a savepoint. If it failed, discard its folder.
+    """Answer who asked for a savepoint. If it failed, discard its directory.
 
     Attributes:
         failure: "": it is complete.
@@ -258,9 +262,9 @@ class FailJob(Struct, frozen=True):
 
 
 Command = (
-    MakeFolder
+    MakeDirectory
     | EndSources
-    | CutCoordinators
+    | SnapshotCoordinators
     | Trigger
     | Publish
     | Notify

@@ -19,9 +19,10 @@ from flowyarn.errors import StateError
 from flowyarn.version import __version__
 from flowyarn_engine.checkpoint import metadata_pb2 as pb
 
-#: The newest version of `_metadata` that this release reads. Version 2 came with files that
-#: checkpoints share.
-VERSION: Final = 2
+#: The version of `_metadata` that this release writes.
+VERSION: Final = 3
+#: Earlier versions were never released, and their state refers to classes that no longer exist.
+_OLDEST_VERSION: Final = 3
 
 _MAGIC: Final = b"FLOWCHKP"
 _HEADER: Final = struct.Struct("<8sII")
@@ -35,14 +36,11 @@ def write(metadata: pb.CheckpointMetadata) -> bytes:
     """The content of `_metadata`; who wrote it is filled in."""
     metadata.flowyarn_version = __version__
     metadata.python_version = platform.python_version()
-    version = 1
     for section in _sections(metadata):
         for file in _files(section):
             assert _is_inside(file), f"{file} is not a path within the checkpoint"
-        if section.shared:
-            version = VERSION
     body = metadata.SerializeToString(deterministic=True)
-    return _HEADER.pack(_MAGIC, version, zlib.crc32(body)) + body
+    return _HEADER.pack(_MAGIC, VERSION, zlib.crc32(body)) + body
 
 
 def read(data: bytes, path: str) -> pb.CheckpointMetadata:
@@ -50,15 +48,21 @@ def read(data: bytes, path: str) -> pb.CheckpointMetadata:
 
     Raises:
         DamagedCheckpointError: it is not whole, or no such file at all.
-        StateError: a newer flowyarn wrote it.
+        StateError: Its format version is not supported.
     """
     if len(data) < _HEADER.size or not data.startswith(_MAGIC):
         raise DamagedCheckpointError(
             f"{path} is not the metadata of a checkpoint",
-            hint="a savepoint is given by its folder, or by the file _metadata in it",
+            hint="a savepoint is given by its directory, or by the file _metadata in it",
         )
     _, version, checksum = _HEADER.unpack_from(data)
-    if not 1 <= version <= VERSION:
+    if version < _OLDEST_VERSION:
+        raise StateError(
+            f"{path} was written by a development version of flowyarn and cannot be restored",
+            detail=f"it has checkpoint format {version}; the oldest supported is {_OLDEST_VERSION}",
+            hint="start the job without this savepoint, or use the version that wrote it",
+        )
+    if version > VERSION:
         raise StateError(
             f"{path} has version {version} of the checkpoint format",
             detail=f"flowyarn {__version__} reads versions up to {VERSION}",
@@ -76,7 +80,7 @@ def read(data: bytes, path: str) -> pb.CheckpointMetadata:
         for file in _files(section):
             if not _is_inside(file):
                 raise StateError(
-                    f"{path} refers to a file outside of its folder",
+                    f"{path} refers to a file outside of its directory",
                     detail=f"state {section.name} would be read from {file}",
                 )
     return metadata
@@ -93,6 +97,6 @@ def _files(section: pb.StateSection) -> tuple[str, ...]:
 
 
 def _is_inside(file: str) -> bool:
-    """Whether a path stays in the folder that it is relative to: so that this can be moved."""
+    """Whether a path stays in the directory that it is relative to: so that this can be moved."""
     path = PurePosixPath(file)
     return not path.is_absolute() and ".." not in path.parts and ":" not in file

@@ -11,20 +11,20 @@ from flowyarn.hadoop import hdfs
 from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint import remote
 
-#: Object stores have no folders. This empty file stands for an empty one, and `names` leaves it
+#: Object stores have no directories. This empty file stands for an empty one, and `names` leaves it
 #: out.
-_MARK: Final = ".folder"
+_MARK: Final = ".directory"
 
 T = TypeVar("T")
 
 
 class ObjectFiles:
-    """A file system of fsspec's in which a file's path needs no folders.
+    """A file system of fsspec's in which a file's path needs no directories.
 
     A file is there as a whole or not at all. So a checkpoint is, too: renaming its metadata is one
     request that writes the target, and one that deletes the source.
 
-    *Not promised:* that one of two JobManagers is refused. Whether a folder is missing or a name
+    *Not promised:* that one of two JobManagers is refused. Whether a directory is missing or a name
     taken is looked up before the request that depends on it. So one JobManager only may lead a job;
     and a renaming that was given up may, if it is under way just then, come after
     `CheckpointStore.settle` has looked.
@@ -36,12 +36,12 @@ class ObjectFiles:
     def __init__(self, timeout: float = remote.TIMEOUT) -> None:
         self._timeout = timeout
 
-    def make_folder(self, path: str) -> None:
-        """Make a folder where nothing is yet."""
+    def make_directory(self, path: str) -> None:
+        """Make a directory where nothing is yet."""
         self.create(join(path, _MARK), b"", new=path)
 
-    def make_folders(self, path: str, mode: int | None = None) -> None:
-        """Make a folder; those above it need nothing but that one."""
+    def make_directories(self, path: str, mode: int | None = None) -> None:
+        """Make a directory; those above it need nothing but that one."""
         self._ask(join(path, _MARK), lambda files, mark: files.pipe_file(mark, b""))
 
     def create(self, path: str, data: bytes, new: str = "") -> None:
@@ -50,7 +50,7 @@ class ObjectFiles:
         self._ask(path, lambda files, plain: files.pipe_file(plain, data))
 
     def rename(self, source: str, target: str) -> None:
-        """Give a file or folder another path, where nothing is yet; a folder file by file."""
+        """Give a file or directory another path, where nothing is yet; a directory file by file."""
         self._check_new(target)
 
         def move(files: Any, old: str) -> None:
@@ -64,12 +64,12 @@ class ObjectFiles:
 
         self._ask(source, move)
 
-    def set_aside(self, path: str, target: str) -> None:
-        """Remove a file or folder; renaming it first would copy all that it holds."""
+    def move_away(self, path: str, target: str) -> None:
+        """Remove a file or directory; renaming it first would copy all that it holds."""
         self.remove(path)
 
     def remove(self, path: str) -> None:
-        """Remove a file, or a folder with all that it holds; nothing there is fine."""
+        """Remove a file, or a directory with all that it holds; nothing there is fine."""
 
         def remove(files: Any, plain: str) -> None:
             if has_magic(plain):  # `rm` of fsspec would take a path with brackets for a pattern
@@ -88,7 +88,7 @@ class ObjectFiles:
         return self._ask(path, lambda files, plain: bool(files.exists(plain)))
 
     def names(self, path: str) -> list[str]:
-        """What is in a folder, by name; a folder that is missing has nothing in it."""
+        """What is in a directory, by name; a directory that is missing has nothing in it."""
         return sorted(set(self._listed(path)) - {_MARK})
 
     def _listed(self, path: str) -> list[str]:
@@ -102,10 +102,10 @@ class ObjectFiles:
         return self._ask(path, listed)
 
     def _check_new(self, path: str) -> None:
-        folder, _, name = path.rpartition("/")
-        inside = self._listed(folder)
+        directory, _, name = path.rpartition("/")
+        inside = self._listed(directory)
         if not inside:
-            raise ClusterError(f"{folder} does not exist", detail=f"{path} was to be written")
+            raise ClusterError(f"{directory} does not exist", detail=f"{path} was to be written")
         if name in inside:
             raise ClusterError(f"{path} exists already")
 

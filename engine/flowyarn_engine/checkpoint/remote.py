@@ -12,7 +12,7 @@ from flowyarn.hadoop import hdfs
 
 #: How long one call may take (s). A NameNode that collects garbage needs half a minute at times,
 #: and the client also waits while one fails over to another.
-TIMEOUT: Final = 60.0 + hdfs.patience_s()
+TIMEOUT: Final = 60.0 + hdfs.retry_timeout_s()
 _BUFFER_BYTES: Final = 1024 * 1024
 
 T = TypeVar("T")

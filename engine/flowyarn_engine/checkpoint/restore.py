@@ -8,7 +8,7 @@ from flowyarn_engine.checkpoint.metadata_pb2 import (
     CheckpointMetadata,
     OperatorMetadata,
 )
-from flowyarn_engine.checkpoint.state_assignment import Placement, place
+from flowyarn_engine.checkpoint.state_assignment import TaskStateAssignment, place
 from flowyarn_engine.checkpoint.task_state_pb2 import TaskRestore
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph, JobVertex, OperatorDescriptor
 
@@ -18,7 +18,7 @@ class Restore:
 
     Args:
         metadata: the checkpoint.
-        folder: where it is.
+        directory: where it is.
         graph: the job; where it leaves the max parallelism open, it gets that of the state.
 
     Attributes:
@@ -28,10 +28,10 @@ class Restore:
         StateError: some of the state would be lost, or cannot be dealt out.
     """
 
-    def __init__(self, metadata: CheckpointMetadata, folder: str, graph: JobGraph) -> None:
+    def __init__(self, metadata: CheckpointMetadata, directory: str, graph: JobGraph) -> None:
         self._checkpoint_id = metadata.checkpoint_id
-        self._folder = folder
-        self._placements: dict[str, list[Placement]] = {}
+        self._directory = directory
+        self._placements: dict[str, list[TaskStateAssignment]] = {}
         known = self.operators = _taken(metadata, graph)
         for vertex in graph.vertices:
             for descriptor in vertex.operators:
@@ -74,7 +74,7 @@ class Restore:
         }
         if not placements:
             return None
-        restore = TaskRestore(checkpoint_id=self._checkpoint_id, folder=self._folder)
+        restore = TaskRestore(checkpoint_id=self._checkpoint_id, directory=self._directory)
         restore.ended = self._had_ended(vertex, subtask_index) and (
             not self._rescaled or vertex.id in self._all_ended
         )

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 from flowyarn.errors import FlowyarnError, StateError
 from flowyarn.io.filesystems import join
 from flowyarn_engine.checkpoint.files import LocalFiles, copy_files, files_of
-from flowyarn_engine.checkpoint.shared import folder_beside, name_of
+from flowyarn_engine.checkpoint.shared import directory_beside, name_of
 
 
 def check_files(checkpoint: str, paths: Iterable[str]) -> None:
@@ -17,7 +17,7 @@ def check_files(checkpoint: str, paths: Iterable[str]) -> None:
     reached may come back.
 
     Args:
-        checkpoint: the folder of the checkpoint that has them.
+        checkpoint: the directory of the checkpoint that has them.
         paths: theirs.
 
     Raises:
@@ -37,13 +37,13 @@ class RestoredFiles:
     """What belongs to a piece of state, as `state.snapshot.PieceFiles` wants it.
 
     Args:
-        folder: the checkpoint's.
+        directory: the checkpoint's.
         files: those that its metadata names.
     """
 
-    def __init__(self, folder: str, files: Iterable[str]) -> None:
-        self._checkpoint = folder
-        self._folder = folder_beside(folder)
+    def __init__(self, directory: str, files: Iterable[str]) -> None:
+        self._checkpoint = directory
+        self._directory = directory_beside(directory)
         self._files = {name_of(file): file for file in files}
 
     @property
@@ -57,9 +57,9 @@ class RestoredFiles:
         Raises:
             FlowyarnError: a file cannot be read or written.
         """
-        pairs = [(join(self._folder, self._files[name]), path) for name, path in paths.items()]
+        pairs = [(join(self._directory, self._files[name]), path) for name, path in paths.items()]
         try:
-            copy_files(files_of(self._folder), LocalFiles(), pairs)
+            copy_files(files_of(self._directory), LocalFiles(), pairs)
         except FlowyarnError:
             check_files(self._checkpoint, (path for path, _ in pairs))
             raise

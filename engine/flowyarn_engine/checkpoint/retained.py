@@ -26,7 +26,7 @@ from flowyarn.errors import StateError
 
 
 class StoredCheckpoint(Struct, frozen=True, order=True):
-    """A checkpoint's folder.
+    """A checkpoint's directory.
 
     Attributes:
         complete: it was published. Else it is under way, or was given up.
@@ -41,8 +41,8 @@ class StoredCheckpoint(Struct, frozen=True, order=True):
 def next_id(stored: Iterable[StoredCheckpoint]) -> int:
     """The first id that was never used.
 
-    Folders are made before any task hears of their id, and the newest is never deleted while the
-    job lives: so the highest id ever used is always there to be seen.
+    Directories are made before any task hears of their id, and the newest is never deleted while
+    the job lives: so the highest id ever used is always there to be seen.
     """
     return max((one.checkpoint_id for one in stored), default=0) + 1
 
@@ -107,6 +107,6 @@ def kept_at_end(status: JobStatus, retention: ExternalizedCheckpointRetention) -
     return status is JobStatus.SUSPENDED
 
 
-def goes_on_from(folder: str) -> str:
+def goes_on_from(directory: str) -> str:
     """What a person is told whose job has ended, and whose last checkpoint stays."""
-    return f"its last checkpoint stays: `flow run -s {folder} ...` goes on from it"
+    return f"its last checkpoint stays: `flow run -s {directory} ...` goes on from it"

@@ -1,4 +1,4 @@
-"""The folder of a savepoint: a copy of a checkpoint's files, which is the user's alone.
+"""The directory of a savepoint: a copy of a checkpoint's files, which is the user's alone.
 
     <where the user wants it>/savepoint-<job>-<random>/_metadata, *.state, _committed
 
@@ -15,7 +15,7 @@ from flowyarn.io.filesystems import absolute, join
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint.files import COPIES_MAX, PRIVATE, Files, copy_files, files_of
 from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
-from flowyarn_engine.checkpoint.shared import SHARED, folder_beside, needed_by
+from flowyarn_engine.checkpoint.shared import SHARED, directory_beside, needed_by
 from flowyarn_engine.checkpoint.store import (
     CHECKPOINT,
     COMMITTED,
@@ -24,16 +24,16 @@ from flowyarn_engine.checkpoint.store import (
     mark_committed,
 )
 
-#: The prefix of the names of savepoints' folders.
+#: The prefix of the names of savepoints' directories.
 SAVEPOINT: Final = "savepoint-"
 
 
-class SavepointFolder:
+class SavepointDirectory:
     """One savepoint, where it is kept.
 
     Args:
         files: the file system.
-        path: the savepoint's folder.
+        path: the savepoint's directory.
         copies_max: files that are copied at the same time.
     """
 
@@ -44,7 +44,7 @@ class SavepointFolder:
 
     def make(self, mode: int = PRIVATE) -> None:
         """Create the directory with these permissions, and its missing parents."""
-        self._files.make_folders(self.path, mode)
+        self._files.make_directories(self.path, mode)
 
     def write(
         self, source: Files, checkpoint: str, content: bytes, names: Iterable[str] | None = None
@@ -53,7 +53,7 @@ class SavepointFolder:
 
         Args:
             source: the file system of the checkpoint.
-            checkpoint: its folder, in which no file changes any more.
+            checkpoint: its directory, in which no file changes any more.
             content: what the savepoint's `_metadata` is to say.
             names: the files to copy; None: all.
         """
@@ -76,7 +76,7 @@ class SavepointFolder:
         """Delete the savepoint. Other files in its directory are left alone.
 
         Raises:
-            StateError: the folder is not that of a savepoint: nothing was deleted.
+            StateError: the directory is not that of a savepoint: nothing was deleted.
         """
         file = join(self.path, METADATA)
         if not self._files.exists(file):
@@ -86,7 +86,7 @@ class SavepointFolder:
             raise StateError(
                 f"{self.path} is a checkpoint, and no savepoint",
                 detail="a job deletes its checkpoints by itself, but those that are to outlive it",
-                hint="delete the folder by hand if no job needs it any more",
+                hint="delete the directory by hand if no job needs it any more",
             )
         names = self._files.names(self.path)
         own = {name for name in names if name.endswith(".state") and name[:-6].isalnum()}
@@ -99,49 +99,49 @@ class SavepointFolder:
 
 
 def find_savepoint(path: str) -> tuple[str, CheckpointMetadata]:
-    """A savepoint or checkpoint by its folder, by the `_metadata` in it, or a job's newest.
+    """A savepoint or checkpoint by its directory, by the `_metadata` in it, or a job's newest.
 
     Returns:
-        its folder, and what it says.
+        its directory, and what it says.
 
     Raises:
         FlowyarnError: there is none, or it cannot be read.
     """
-    folder = path.rstrip("/").removesuffix("/" + METADATA)
-    file = join(folder, METADATA)
-    files = files_of(folder)
-    inside = files.names(folder)
+    directory = path.rstrip("/").removesuffix("/" + METADATA)
+    file = join(directory, METADATA)
+    files = files_of(directory)
+    inside = files.names(directory)
     if METADATA in inside:
         content = metadata.read(files.read(file), file)
         missing = sorted(files_in(content) - set(inside))
         shared = needed_by(content)
         if shared:
-            there = files.names(folder_beside(absolute(folder)))
+            there = files.names(directory_beside(absolute(directory)))
             missing += [f"../{SHARED}/{one}" for one in sorted(shared.difference(there))]
         if missing:
             raise StateError(
-                f"{folder} is not whole",
+                f"{directory} is not whole",
                 detail=f"files that are missing: {', '.join(missing[:3])}"
                 + (f" and {len(missing) - 3} more" if len(missing) > 3 else ""),
-                hint="copy the job's whole folder: its checkpoints share files"
+                hint="copy the job's whole directory: its checkpoints share files"
                 if shared
-                else "copy all that is in the folder",
+                else "copy all that is in the directory",
             )
-        return folder, content
-    complete = [one for one in CheckpointStore(files, folder, epoch=0).stored() if one.complete]
+        return directory, content
+    complete = [one for one in CheckpointStore(files, directory, epoch=0).stored() if one.complete]
     if complete:
-        return find_savepoint(join(folder, f"{CHECKPOINT}{complete[-1].checkpoint_id}"))
+        return find_savepoint(join(directory, f"{CHECKPOINT}{complete[-1].checkpoint_id}"))
     others = [one for one in inside if one.startswith(SAVEPOINT)]
     raise StateError(
         f"{path} is no checkpoint or savepoint",
         detail=f"there is no {file}",
         hint=f"there are savepoints in it: {', '.join(others[-3:])}"
         if others
-        else "it is given by its folder, .../chk-17 say, or by a job's: then it is the newest",
+        else "it is given by its directory, .../chk-17 say, or by a job's: then it is the newest",
     )
 
 
 def files_in(content: CheckpointMetadata) -> set[str]:
-    """The files of a checkpoint's own folder that its state is in."""
+    """The files of a checkpoint's own directory that its state is in."""
     subtasks = (subtask for operator in content.operators for subtask in operator.subtasks)
     return {section.file for subtask in subtasks for section in subtask.sections if section.file}

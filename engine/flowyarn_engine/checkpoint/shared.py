@@ -1,9 +1,9 @@
 """Which files of state a job's checkpoints share, and which of them may go.
 
 A file that never changes is stored once, by the first checkpoint that has it, and later ones refer
-to it. It lies beside their folders, and is named after who has stored it:
+to it. It lies beside their directories, and is named after who has stored it:
 
-    <folder of the job>/shared/<checkpoint>.<subtask>-<name>
+    <directory of the job>/shared/<checkpoint>.<subtask>-<name>
 
 Pure: tasks and the store carry out what is decided here.
 """
@@ -15,15 +15,15 @@ from typing import Final, NamedTuple
 
 from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
 
-#: The name of the folder of files that checkpoints share.
+#: The name of the directory of files that checkpoints share.
 SHARED: Final = "shared"
 
 
-def folder_beside(checkpoint: str) -> str:
-    """The folder of the files that a checkpoint shares.
+def directory_beside(checkpoint: str) -> str:
+    """The directory of the files that a checkpoint shares.
 
     Args:
-        checkpoint: its own folder; not relative to the working directory.
+        checkpoint: its own directory; not relative to the working directory.
     """
     return f"{checkpoint.rstrip('/').rpartition('/')[0]}/{SHARED}"
 

@@ -23,7 +23,7 @@ from flowyarn_engine.checkpoint.metadata_pb2 import (
 from flowyarn_engine.keys.groups import subtask_for_key_group
 
 
-class Share(Struct, frozen=True):
+class SectionAssignment(Struct, frozen=True):
     """What a subtask reads of a section.
 
     Attributes:
@@ -36,7 +36,7 @@ class Share(Struct, frozen=True):
     items: range | None = None
 
 
-class Placement(Struct, frozen=True):
+class TaskStateAssignment(Struct, frozen=True):
     """What a subtask begins with.
 
     Attributes:
@@ -44,18 +44,18 @@ class Placement(Struct, frozen=True):
         ended: it has nothing left to do.
     """
 
-    shares: tuple[Share, ...]
+    shares: tuple[SectionAssignment, ...]
     watermark: int | None
     ended: bool
 
 
-def place(operator: OperatorMetadata, parallelism: int) -> list[Placement]:
+def place(operator: OperatorMetadata, parallelism: int) -> list[TaskStateAssignment]:
     """What each of so many subtasks gets, by index.
 
     Raises:
         StateError: a newer flowyarn wrote a kind of state that is not known here.
     """
-    shares: list[list[Share]] = [[] for _ in range(parallelism)]
+    shares: list[list[SectionAssignment]] = [[] for _ in range(parallelism)]
     for sections in _by_state(operator):
         for index, share in _shares(operator, sections, parallelism):
             shares[index].append(share)
@@ -63,7 +63,7 @@ def place(operator: OperatorMetadata, parallelism: int) -> list[Placement]:
     for index, own in enumerate(shares):
         before = _predecessors(operator, index, parallelism)
         ended = all(operator.subtasks[one].ended for one in before)
-        placements.append(Placement(tuple(own), _watermark(operator, before), ended))
+        placements.append(TaskStateAssignment(tuple(own), _watermark(operator, before), ended))
     return placements
 
 
@@ -93,13 +93,13 @@ def _identity(pair: tuple[int, StateSection]) -> tuple[int, bool, str, bool, int
 
 def _shares(
     operator: OperatorMetadata, sections: list[tuple[int, StateSection]], parallelism: int
-) -> Iterator[tuple[int, Share]]:
+) -> Iterator[tuple[int, SectionAssignment]]:
     distribution = sections[0][1].distribution
     if distribution == KEYED:
         yield from _by_key_group(sections, operator.max_parallelism, parallelism)
     elif distribution == LIST and parallelism == operator.parallelism:
         for index, section in sections:
-            yield index, Share(section, items=range(section.entries))
+            yield index, SectionAssignment(section, items=range(section.entries))
     elif distribution == LIST:
         yield from _dealt_out([section for _, section in sections], parallelism)
     elif distribution not in (UNION, BROADCAST):
@@ -113,26 +113,31 @@ def _shares(
         for index in range(parallelism):
             for writer, section in sections:
                 if distribution == UNION or writer == first:
-                    yield index, Share(section)
+                    yield index, SectionAssignment(section)
 
 
 def _by_key_group(
     sections: list[tuple[int, StateSection]], max_parallelism: int, parallelism: int
-) -> Iterator[tuple[int, Share]]:
+) -> Iterator[tuple[int, SectionAssignment]]:
     for _, section in sections:
         groups = range(section.first_key_group, section.last_key_group + 1)
         for index, own in _divided(groups, max_parallelism, parallelism):
-            yield index, Share(section, key_groups=own)
+            yield index, SectionAssignment(section, key_groups=own)
 
 
-def _dealt_out(sections: list[StateSection], parallelism: int) -> Iterator[tuple[int, Share]]:
+def _dealt_out(
+    sections: list[StateSection], parallelism: int
+) -> Iterator[tuple[int, SectionAssignment]]:
     """Entries in order, as many for each subtask as for the next, or one more."""
     total = sum(section.entries for section in sections)
     before = 0
     for section in sections:
         numbers = range(before, before + section.entries)
         for index, own in _divided(numbers, total, parallelism):
-            yield index, Share(section, items=range(own.start - before, own.stop - before))
+            yield (
+                index,
+                SectionAssignment(section, items=range(own.start - before, own.stop - before)),
+            )
         before = numbers.stop
 
 

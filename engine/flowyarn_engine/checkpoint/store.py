@@ -1,16 +1,16 @@
 """Where a job's checkpoints are kept, and who may publish and delete them.
 
-    <folder of the job>/leader-<epoch>/     one a job: whoever has it may publish and delete
+    <directory of the job>/leader-<epoch>/     one a job: whoever has it may publish and delete
                         chk-<n>/_metadata   complete, or not there
                         chk-<n>/_committed  all that it was to commit is committed
                         shared/             files of several checkpoints, see shared.py
                         failed-calls/       left at the job's end, see
                         jobmanager/storage/failed_call_store.py
 
-The leader's folder is made once, at the job's submission, and passed on by renaming it. Whatever
-appears in the job's folder is renamed out of it, whatever goes is renamed into it: the file system
-refuses both to a leader that was deposed, however late it wakes up. So nothing here may make a
-folder that is missing.
+The leader's directory is made once, at the job's submission, and passed on by renaming it. Whatever
+appears in the job's directory is renamed out of it, whatever goes is renamed into it: the file
+system refuses both to a leader that was deposed, however late it wakes up. So nothing here may make
+a directory that is missing.
 
 An error, or silence, says nothing about the outcome: the request may still be carried out, see
 `settle`. Calls of one store come one at a time, and take as long as the file system does.
@@ -33,7 +33,7 @@ from flowyarn_engine.checkpoint.shared import SHARED, needed_by
 METADATA: Final = "_metadata"
 #: The name of an empty file that says that all results of the checkpoint are committed.
 COMMITTED: Final = "_committed"
-#: The prefix of the names of checkpoints' folders.
+#: The prefix of the names of checkpoints' directories.
 CHECKPOINT: Final = "chk-"
 _LEADER: Final = "leader-"
 _OWN_ENTRY: Final = re.compile(rf"({CHECKPOINT}|{_LEADER})\d+|{SHARED}|failed-calls")
@@ -48,29 +48,29 @@ class CheckpointStore:
 
     Args:
         files: the file system.
-        folder: the job's own, below `execution.checkpointing.dir`.
+        directory: the job's own, below `execution.checkpointing.dir`.
         epoch: the leader's; a later leader has a higher one.
     """
 
-    def __init__(self, files: Files, folder: str, epoch: int) -> None:
+    def __init__(self, files: Files, directory: str, epoch: int) -> None:
         self._files = files
-        self._folder = folder
+        self._directory = directory
         self._epoch = epoch
-        self._leader = join(folder, f"{_LEADER}{epoch}")
-        self._shared = join(folder, SHARED)
+        self._leader = join(directory, f"{_LEADER}{epoch}")
+        self._shared = join(directory, SHARED)
 
     # ------------------------------------------------------------------ who leads
 
     def submit(self, mode: int = PRIVATE) -> None:
-        """Make the folders of a new job; it may be called again if it failed.
+        """Make the directories of a new job; it may be called again if it failed.
 
         Only the job's first leader does this, before anybody else knows of the job.
 
         Args:
             mode: The permissions of the directories.
         """
-        for path in (self._folder, self._shared, self._leader):
-            self._files.make_folders(path, mode)
+        for path in (self._directory, self._shared, self._leader):
+            self._files.make_directories(path, mode)
 
     def take_over(self) -> None:
         """Become, or prove to be, the job's leader, and take back what is being published.
@@ -84,22 +84,22 @@ class CheckpointStore:
         epochs = self._numbered(_LEADER)
         if not epochs:
             raise NotLeaderError(
-                f"the job's checkpoints are gone from {self._folder}",
-                detail="somebody removed that folder, or the job has ended",
+                f"the job's checkpoints are gone from {self._directory}",
+                detail="somebody removed that directory, or the job has ended",
                 hint="start the job anew",
             )
         if epochs[-1] > self._epoch:
             raise NotLeaderError(
                 f"this JobManager (epoch {self._epoch}) does not lead the job any more",
-                detail=f"{self._folder} belongs to epoch {epochs[-1]}",
+                detail=f"{self._directory} belongs to epoch {epochs[-1]}",
             )
         if epochs[-1] < self._epoch:
-            self._files.rename(join(self._folder, f"{_LEADER}{epochs[-1]}"), self._leader)
+            self._files.rename(join(self._directory, f"{_LEADER}{epochs[-1]}"), self._leader)
         self._empty()
 
     def _numbered(self, prefix: str) -> list[int]:
-        """The numbers of what is called so in the job's folder, in order."""
-        names = self._files.names(self._folder)
+        """The numbers of what is called so in the job's directory, in order."""
+        names = self._files.names(self._directory)
         numbers = [name.removeprefix(prefix) for name in names if name.startswith(prefix)]
         return sorted(int(number) for number in numbers if number.isdecimal())
 
@@ -110,13 +110,13 @@ class CheckpointStore:
     # ------------------------------------------------------------------ a checkpoint's way
 
     def path(self, checkpoint_id: int) -> str:
-        """The folder of a checkpoint; tasks write their state there."""
-        return join(self._folder, f"{CHECKPOINT}{checkpoint_id}")
+        """The directory of a checkpoint; tasks write their state there."""
+        return join(self._directory, f"{CHECKPOINT}{checkpoint_id}")
 
-    def make_folder(self, checkpoint_id: int) -> None:
-        """Make a checkpoint's folder, which takes its id."""
+    def make_directory(self, checkpoint_id: int) -> None:
+        """Make a checkpoint's directory, which takes its id."""
         prepared = join(self._leader, f"{CHECKPOINT}{checkpoint_id}")
-        self._files.make_folder(prepared)
+        self._files.make_directory(prepared)
         self._files.rename(prepared, self.path(checkpoint_id))
 
     def publish(self, checkpoint_id: int, metadata: bytes) -> None:
@@ -144,7 +144,7 @@ class CheckpointStore:
     # ------------------------------------------------------------------ what there is
 
     def stored(self) -> list[StoredCheckpoint]:
-        """All checkpoints that there are folders of, the oldest first."""
+        """All checkpoints that there are directories of, the oldest first."""
         checkpoints = []
         for checkpoint_id in self._numbered(CHECKPOINT):
             inside = self._files.names(self.path(checkpoint_id))
@@ -170,7 +170,7 @@ class CheckpointStore:
     def _delete_unneeded(self, kept: Iterable[int]) -> None:
         """Delete the shared files that none of the checkpoints refers to which are kept.
 
-        No other is being taken: the next one's folder is made when this is done.
+        No other is being taken: the next one's directory is made when this is done.
         """
         files = self._files.names(self._shared)
         if not files:
@@ -203,33 +203,35 @@ class CheckpointStore:
         self._files.remove(self._leader)
 
     def remove_job(self) -> None:
-        """Delete all checkpoints, and the job's folder; it may be called again if it failed.
+        """Delete all checkpoints, and the job's directory; it may be called again if it failed.
 
         Raises:
             NotLeaderError: another JobManager leads; it will do this.
         """
-        # If the leader's folder is gone, an earlier call has already done this part.
+        # If the leader's directory is gone, an earlier call has already done this part.
         if self._numbered(_LEADER):
             self.take_over()
             self._delete(f"{CHECKPOINT}{one.checkpoint_id}" for one in self.stored())
             self._files.remove(self._leader)
         # The user may have put a savepoint or other files into the job's directory.
-        names = self._files.names(self._folder)
+        names = self._files.names(self._directory)
         own = [name for name in names if _OWN_ENTRY.fullmatch(name)]
-        for path in [self._folder] if own == names else [join(self._folder, name) for name in own]:
+        for path in (
+            [self._directory] if own == names else [join(self._directory, name) for name in own]
+        ):
             self._files.remove(path)
 
     def _delete(self, names: Iterable[str]) -> None:
-        """Delete what is in the job's folder under these names."""
+        """Delete what is in the job's directory under these names."""
         self._empty()
         for name in names:
             aside = join(self._leader, name.rpartition("/")[2])
-            self._files.set_aside(join(self._folder, name), aside)
+            self._files.move_away(join(self._directory, name), aside)
         self._empty()
 
 
-def mark_committed(files: Files, folder: str) -> None:
+def mark_committed(files: Files, directory: str) -> None:
     """Note that all is committed; what is deleted already needs no mark."""
-    mark = join(folder, COMMITTED)
-    if files.exists(folder) and not files.exists(mark):
+    mark = join(directory, COMMITTED)
+    if files.exists(directory) and not files.exists(mark):
         files.create(mark, b"")

@@ -21,18 +21,18 @@ class TaskSnapshot(_message.Message):
     def __init__(self, operators: _Optional[_Mapping[str, _metadata_pb2.SubtaskMetadata]] = ...) -> None: ...
 
 class TaskRestore(_message.Message):
-    __slots__ = ("checkpoint_id", "folder", "ended", "watermark", "operators")
+    __slots__ = ("checkpoint_id", "directory", "ended", "watermark", "operators")
     CHECKPOINT_ID_FIELD_NUMBER: _ClassVar[int]
-    FOLDER_FIELD_NUMBER: _ClassVar[int]
+    DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     ENDED_FIELD_NUMBER: _ClassVar[int]
     WATERMARK_FIELD_NUMBER: _ClassVar[int]
     OPERATORS_FIELD_NUMBER: _ClassVar[int]
     checkpoint_id: int
-    folder: str
+    directory: str
     ended: bool
     watermark: int
     operators: _containers.RepeatedCompositeFieldContainer[OperatorRestore]
-    def __init__(self, checkpoint_id: _Optional[int] = ..., folder: _Optional[str] = ..., ended: bool = ..., watermark: _Optional[int] = ..., operators: _Optional[_Iterable[_Union[OperatorRestore, _Mapping]]] = ...) -> None: ...
+    def __init__(self, checkpoint_id: _Optional[int] = ..., directory: _Optional[str] = ..., ended: bool = ..., watermark: _Optional[int] = ..., operators: _Optional[_Iterable[_Union[OperatorRestore, _Mapping]]] = ...) -> None: ...
 
 class OperatorRestore(_message.Message):
     __slots__ = ("operator_id", "shares")

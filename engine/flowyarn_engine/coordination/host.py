@@ -51,7 +51,7 @@ OnMessage = Callable[[pb.FromSlot], None]
 #: Called when a host has ended: with None after a drain, or with the reason of its failure.
 OnEnd = Callable[[pb.Failure | None], None]
 #: Starts a host for a job and returns at once, while the host is still starting. The StartSlot is
-#: the one that slots get, without folders, since a host makes its own.
+#: the one that slots get, without directories, since a host makes its own.
 CoordinatorFactory = Callable[[pb.StartSlot, BlobSource, OnMessage, OnEnd], CoordinatorHost]
 
 

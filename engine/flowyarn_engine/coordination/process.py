@@ -70,10 +70,10 @@ class JobCoordinatorHost:
     """The coordinators of one job within a process. See CoordinatorHost."""
 
     def __init__(
-        self, process: _Process, number: int, folder: Path, on_message: OnMessage, on_end: OnEnd
+        self, process: _Process, number: int, directory: Path, on_message: OnMessage, on_end: OnEnd
     ) -> None:
         self.number = number
-        self.folder = folder
+        self.directory = directory
         self.on_message = on_message
         self.on_end = on_end
         self._process = process
@@ -102,7 +102,7 @@ class _Process:
         self._slot: ProcessSlot | None = None
         self._killed = False
         self._failure: pb.Failure | None = None
-        self._folder: Path | None = None
+        self._directory: Path | None = None
         self._start_task: asyncio.Task[None] | None = None
 
     def add(
@@ -110,18 +110,18 @@ class _Process:
     ) -> JobCoordinatorHost:
         """Have a job's coordinators run here too."""
         try:
-            if self._folder is None:
+            if self._directory is None:
                 tmp_dir = self._launcher.tmp_dir
-                self._folder = Path(tempfile.mkdtemp("", "flowyarn-coordinators-", tmp_dir))
-                self._launcher.remove_at_end(self._folder)
+                self._directory = Path(tempfile.mkdtemp("", "flowyarn-coordinators-", tmp_dir))
+                self._launcher.remove_at_end(self._directory)
             self._hosts_made += 1
-            folder = self._folder / str(self._hosts_made)
-            _write_files(folder, start, blobs)
+            directory = self._directory / str(self._hosts_made)
+            _write_files(directory, start, blobs)
         except OSError as error:
             if not self._hosts:
-                self._remove_folder()
+                self._remove_directory()
             raise _cannot_start(error) from error
-        host = JobCoordinatorHost(self, self._hosts_made, folder, on_message, on_end)
+        host = JobCoordinatorHost(self, self._hosts_made, directory, on_message, on_end)
         self._hosts[host.number] = host
         if self._start_task is None:
             self._start_task = asyncio.ensure_future(self._start(start))
@@ -155,9 +155,9 @@ class _Process:
         """A job has nothing more to do here; `at_once`: it must not go on if it has."""
         if self._hosts.pop(host.number, None) is None:
             return
-        # The folder of the first job also serves the process itself, and stays until that ends.
+        # The directory of the first job also serves the process itself, and stays until that ends.
         if host.number > 1:
-            shutil.rmtree(host.folder, ignore_errors=True)
+            shutil.rmtree(host.directory, ignore_errors=True)
         if self._hosts:
             return
         self.is_ending = True
@@ -187,23 +187,23 @@ class _Process:
 
     def _all_ended(self, reason: pb.Failure) -> None:
         self.is_ending = True
-        self._remove_folder()
+        self._remove_directory()
         hosts, self._hosts = self._hosts, {}
         for host in hosts.values():
             host.on_end(reason)
 
-    def _remove_folder(self) -> None:
-        if self._folder is not None:
-            shutil.rmtree(self._folder, ignore_errors=True)
+    def _remove_directory(self) -> None:
+        if self._directory is not None:
+            shutil.rmtree(self._directory, ignore_errors=True)
 
 
-def _write_files(folder: Path, start: pb.StartSlot, blobs: BlobSource) -> None:
-    """Write a job's blobs and a folder to work in, and say in `start` where they are."""
-    work_dir = folder / "work"
+def _write_files(directory: Path, start: pb.StartSlot, blobs: BlobSource) -> None:
+    """Write a job's blobs and a directory to work in, and say in `start` where they are."""
+    work_dir = directory / "work"
     work_dir.mkdir(parents=True)
     for digest in start.job.blobs:
-        (folder / digest).write_bytes(blobs(digest) or b"")
-    start.blob_dir, start.work_dir = str(folder), str(work_dir)
+        (directory / digest).write_bytes(blobs(digest) or b"")
+    start.blob_dir, start.work_dir = str(directory), str(work_dir)
 
 
 def _cannot_start(error: OSError) -> ClusterError:

@@ -123,7 +123,7 @@ class _Context:
         """Nothing can be sent to a subtask any more, until it begins again."""
         self._attempts.pop(subtask_index, None)
 
-    def was_cut(self, checkpoint_id: int) -> None:
+    def on_snapshot_taken(self, checkpoint_id: int) -> None:
         """A checkpoint has the coordinator's state."""
         self._cut = checkpoint_id
 
@@ -262,9 +262,9 @@ class CoordinatorRunner:
                     tell_all = coordinator.notify_checkpoint
                     action = partial(tell_all, notify.checkpoint_id, notify.completed)
                     self.within(operator_id, action)
-            case "cut_coordinators":
-                for operator_id in message.cut_coordinators.operator_ids:
-                    self._cut(operator_id, message.cut_coordinators.checkpoint_id)
+            case "snapshot_coordinators":
+                for operator_id in message.snapshot_coordinators.operator_ids:
+                    self._snapshot(operator_id, message.snapshot_coordinators.checkpoint_id)
             case "commit":
                 self._commit(message.commit)
             case "shutdown":
@@ -296,7 +296,7 @@ class CoordinatorRunner:
 
         self.within(spec.operator_id, start)
 
-    def _cut(self, operator_id: str, checkpoint_id: int) -> None:
+    def _snapshot(self, operator_id: str, checkpoint_id: int) -> None:
         """Take a coordinator's state. If it has none to give, the checkpoint fails, not the job."""
         context = self._contexts[operator_id]
         try:
@@ -306,7 +306,7 @@ class CoordinatorRunner:
             declined = pb.CheckpointDeclined(checkpoint_id=checkpoint_id, reason=reason)
             self.send(pb.FromSlot(checkpoint_declined=declined))
             return
-        context.was_cut(checkpoint_id)
+        context.on_snapshot_taken(checkpoint_id)
         snapshot = pb.CoordinatorSnapshot(
             checkpoint_id=checkpoint_id, operator_id=operator_id, state=state or b""
         )
@@ -410,8 +410,8 @@ def main(connection: socket.socket) -> int:
     return 0
 
 
-def _blobs_in(folder: Path) -> Callable[[str], bytes]:
-    return lambda digest: (folder / digest).read_bytes()
+def _blobs_in(directory: Path) -> Callable[[str], bytes]:
+    return lambda digest: (directory / digest).read_bytes()
 
 
 def _send_from(host: int, send: Callable[[pb.FromSlot], None], message: pb.FromSlot | None) -> None:

@@ -68,7 +68,7 @@ class SinkCoordinator(OperatorCoordinator):
         # A checkpoint may be marked as committed although the sink has held some results back.
         # Sinks that can hold back are therefore asked to commit again; they recognise what they
         # have committed.
-        if not committed or type(self._sink).hold_back is not Sink.hold_back:
+        if not committed or type(self._sink).defer_commit is not Sink.defer_commit:
             self._commit(self._known)
         self._clean_up()
 
@@ -88,7 +88,7 @@ class SinkCoordinator(OperatorCoordinator):
     def _without_held_back(self, committables: Sequence[bytes]) -> list[bytes]:
         """What is to be committed now, of these and of what was held back before."""
         results = [*self._held_back, *committables]
-        later = self._sink.hold_back(_unpickled(results), self._complete_id)
+        later = self._sink.defer_commit(_unpickled(results), self._complete_id)
         self._held_back = [one for one, waits in zip(results, later, strict=True) if waits]
         return [one for one, waits in zip(results, later, strict=True) if not waits]
 

@@ -6,15 +6,15 @@ from collections.abc import Mapping
 from typing import Any
 
 from flowyarn.common.configuration import Configuration
-from flowyarn_engine.jobmanager.monitoring.archivist import archive_folders, archived_jobs
+from flowyarn_engine.jobmanager.monitoring.archivist import archive_directories, archived_jobs
 
 
 def archived_overviews(configuration: Mapping[str, str]) -> dict[str, dict[str, Any]]:
     """The archived jobs, by id, each as in a list of jobs.
 
     Raises:
-        FlowyarnError: their folder cannot be read.
+        FlowyarnError: their directory cannot be read.
     """
-    folders = archive_folders(Configuration(dict(configuration)))
-    jobs = [job for folder in folders for job in archived_jobs(folder, {}).values()]
+    directories = archive_directories(Configuration(dict(configuration)))
+    jobs = [job for directory in directories for job in archived_jobs(directory, {}).values()]
     return {one.job_id: one.overview for one in jobs}

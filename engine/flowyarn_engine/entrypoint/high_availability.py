@@ -24,22 +24,23 @@ from flowyarn.io.filesystems import (
     local_path,
     writing,
 )
-from flowyarn.system.run_directory import own_folder
+from flowyarn.system.run_directory import own_directory
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import DefaultStorage
-from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_registry import JobRegistry
 from flowyarn_engine.jobmanager.storage.job_store import JobStore
 
-#: The name of the file that the leading JobManager locks, if the folder is on a local file system.
+#: The name of the file that the leading JobManager locks, if the directory is on a local file
+#: system.
 _LOCK: Final = "lock"
 
 
-def cluster_folder(configuration: Configuration) -> str | None:
-    """The folder of the cluster's jobs; None: they end with their JobManager.
+def cluster_directory(configuration: Configuration) -> str | None:
+    """The directory of the cluster's jobs; None: they end with their JobManager.
 
     Raises:
-        ConfigurationError: the cluster's id names no folder.
+        ConfigurationError: the cluster's id names no directory.
     """
     storage = configuration.get(options.HA_STORAGE_DIR)
     if storage is None:
@@ -47,16 +48,16 @@ def cluster_folder(configuration: Configuration) -> str | None:
     cluster_id = configuration.get(options.HA_CLUSTER_ID).strip("/")
     if not cluster_id or {"", ".", ".."} & set(cluster_id.split("/")):
         raise ConfigurationError(
-            f"{options.HA_CLUSTER_ID.key} is no name of a folder: {cluster_id!r}",
+            f"{options.HA_CLUSTER_ID.key} is no name of a directory: {cluster_id!r}",
             hint="write a word, as /default",
         )
     return join(absolute(storage), cluster_id)
 
 
-def default_folder(configuration: Configuration) -> str | None:
+def default_directory(configuration: Configuration) -> str | None:
     """The same if no option names one: scripts say where clusters have theirs.
 
-    A cluster is known by the folder of its configuration, and its ports. (Homes may be shared by
+    A cluster is known by the directory of its configuration, and its ports. (Homes may be shared by
     machines, hence the host.)
     """
     parent, config_dir = os.environ.get("FLOW_JOBS_DIR"), find_config_dir(None)
@@ -69,21 +70,21 @@ def default_folder(configuration: Configuration) -> str | None:
 
 
 @contextmanager
-def only_one(folder: str, elected: bool) -> Iterator[None]:
+def only_one(directory: str, elected: bool) -> Iterator[None]:
     """Keep every other JobManager away from a cluster's jobs, where the operating system can.
 
     Not from one that is elected: its predecessor may not know yet that it leads no more.
 
     Raises:
-        ClusterError: another one runs, or the folder is another user's.
+        ClusterError: another one runs, or the directory is another user's.
     """
-    if not is_local(folder):
+    if not is_local(directory):
         yield
         return
-    path = Path(local_path(folder))
-    with writing(folder):
+    path = Path(local_path(directory))
+    with writing(directory):
         path.parent.mkdir(parents=True, exist_ok=True)
-        own_folder(path)
+        own_directory(path)
         if elected:
             yield
             return
@@ -94,7 +95,7 @@ def only_one(folder: str, elected: bool) -> Iterator[None]:
         except BlockingIOError as error:
             lock.seek(0)
             raise ClusterError(
-                f"another JobManager has the jobs in {folder}",
+                f"another JobManager has the jobs in {directory}",
                 detail=lock.read().strip(),
                 hint="stop it, or give this cluster a high-availability.cluster-id of its own",
             ) from error
@@ -105,25 +106,25 @@ def only_one(folder: str, elected: bool) -> Iterator[None]:
 
 
 async def take_over(
-    folder: str, awaited: bool = True, registry: JobRegistry | None = None
-) -> KeptJobs:
+    directory: str, awaited: bool = True, registry: JobRegistry | None = None
+) -> JobPersistence:
     """Become the leader of a cluster's jobs.
 
     Args:
-        folder: the cluster's.
-        awaited, registry: see `KeptJobs`.
+        directory: the cluster's.
+        awaited, registry: see `JobPersistence`.
 
     Raises:
-        FlowyarnError: the folder cannot be used.
+        FlowyarnError: the directory cannot be used.
     """
-    store = JobStore(files_of(folder), folder)
+    store = JobStore(files_of(directory), directory)
     epoch = await asyncio.to_thread(store.lead)
-    # The folder is closed to others, since programs may contain passwords.
-    if folder.partition(":")[0].lower() in hdfs.SCHEMES:
-        await asyncio.to_thread(hdfs.set_permission, hdfs.filesystem(folder), folder, 0o700)
-    return KeptJobs(store, epoch, awaited, registry)
+    # The directory is closed to others, since programs may contain passwords.
+    if directory.partition(":")[0].lower() in hdfs.SCHEMES:
+        await asyncio.to_thread(hdfs.set_permission, hdfs.filesystem(directory), directory, 0o700)
+    return JobPersistence(store, epoch, awaited, registry)
 
 
-def checkpoints_beside(folder: str, on_one_machine: bool) -> DefaultStorage:
+def checkpoints_beside(directory: str, on_one_machine: bool) -> DefaultStorage:
     """Where checkpoints go if nobody has said where: the next JobManager has to find them."""
-    return DefaultStorage(join(folder, "checkpoints"), on_one_machine or not is_local(folder))
+    return DefaultStorage(join(directory, "checkpoints"), on_one_machine or not is_local(directory))

@@ -24,7 +24,7 @@ from flowyarn_engine.entrypoint.process import announce_ready, log_file, run_pro
 from flowyarn_engine.entrypoint.rest_servers import rest_servers
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.monitoring.archive import Archive
-from flowyarn_engine.jobmanager.monitoring.archivist import archive_folders, archived_jobs
+from flowyarn_engine.jobmanager.monitoring.archivist import archive_directories, archived_jobs
 from flowyarn_engine.rest.server import create_app
 from flowyarn_engine.rpc.auth import read_or_create_secret
 
@@ -32,18 +32,18 @@ logger = logging.getLogger("flowyarn_engine.entrypoint.history_server")
 
 
 async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
-    """Show what there is in the folders of archives until `stop` is set.
+    """Show what there is in the directories of archives until `stop` is set.
 
     Raises:
         ConfigurationError: nobody says where archives are.
         ClusterError: the port is in use.
     """
-    folders = archive_folders(configuration)
-    if not folders:
+    directories = archive_directories(configuration)
+    if not directories:
         raise ConfigurationError(
-            f"{options.HISTORY_FOLDERS.key} is not set",
+            f"{options.HISTORY_DIRECTORIES.key} is not set",
             detail="the history server shows what clusters have archived there",
-            hint=f"clusters archive their jobs where {options.ARCHIVE_FOLDER.key} says",
+            hint=f"clusters archive their jobs where {options.ARCHIVE_DIRECTORY.key} says",
         )
     own = {
         options.REST_PORT.key: str(configuration.get(options.HISTORY_PORT)),
@@ -67,42 +67,44 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
             history=True,
         )
         servers = rest_servers(app, configuration, secret, listeners, sockets)
-        job_manager.archives = await asyncio.to_thread(_read, folders, {}, retained)
+        job_manager.archives = await asyncio.to_thread(_read, directories, {}, retained)
         for server in servers.both:
             server.start()
-        logger.info("history server is up rest=%s folders=%s", servers.url, ",".join(folders))
+        logger.info(
+            "history server is up rest=%s directories=%s", servers.url, ",".join(directories)
+        )
         announce_ready()
         while not stop.is_set():
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(stop.wait(), interval_s)
             known = job_manager.archives
-            job_manager.archives = await asyncio.to_thread(_read, folders, known, retained)
+            job_manager.archives = await asyncio.to_thread(_read, directories, known, retained)
         for server in servers.both:
             await server.close()
 
 
 def _read(
-    folders: Iterable[str], known: Mapping[str, Archive], retained: int
+    directories: Iterable[str], known: Mapping[str, Archive], retained: int
 ) -> dict[str, Archive]:
     """What there is now, without reading again what is known; all of it where one is away."""
     found: dict[str, Archive] = {}
-    for folder in folders:
+    for directory in directories:
         try:
-            found |= _retain(folder, archived_jobs(folder, known), retained)
+            found |= _retain(directory, archived_jobs(directory, known), retained)
         except FlowyarnError as error:
             logger.warning("%s", error)
             return {**known, **found}
     return found
 
 
-def _retain(folder: str, archives: dict[str, Archive], count: int) -> dict[str, Archive]:
+def _retain(directory: str, archives: dict[str, Archive], count: int) -> dict[str, Archive]:
     """Delete all archives of a directory but the `count` newest, and return those."""
     if count < 0:
         return archives
     job_ids = sorted(archives, key=lambda job_id: archives[job_id].overview["end-time"])
     for job_id in job_ids[:-count]:
         try:
-            files_of(folder).remove(join(folder, job_id))
+            files_of(directory).remove(join(directory, job_id))
         except FlowyarnError as error:
             logger.warning("Cannot delete the archive of job %s: %s", job_id, error)
     return {job_id: archives[job_id] for job_id in job_ids[-count:]}

@@ -37,8 +37,8 @@ from flowyarn_engine.coordination.process import CoordinatorProcesses
 from flowyarn_engine.entrypoint.encryption import internal_certificates
 from flowyarn_engine.entrypoint.high_availability import (
     checkpoints_beside,
-    cluster_folder,
-    default_folder,
+    cluster_directory,
+    default_directory,
     only_one,
     take_over,
 )
@@ -68,7 +68,7 @@ from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import temporary_storage
 from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
 from flowyarn_engine.jobmanager.resourcemanager.workers import WorkerSettings
-from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.rest.archive_responses import answers
 from flowyarn_engine.rest.server import create_app
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -85,7 +85,7 @@ logger = logging.getLogger("flowyarn_engine.entrypoint.job_manager")
 END_S: Final = 12.0
 
 
-class Surroundings(NamedTuple):
+class LeaderContext(NamedTuple):
     """What a leader gets from a framework.
 
     Attributes:
@@ -108,7 +108,7 @@ class Framework(Protocol):
 
     election: Callable[[], AbstractAsyncContextManager[Leadership]] | None
 
-    async def lead(self) -> Surroundings:
+    async def lead(self) -> LeaderContext:
         """This process begins to lead."""
         ...
 
@@ -151,15 +151,15 @@ async def serve(
     if election is None:
         await _lead(configuration, stop, framework=framework)
         return
-    if cluster_folder(configuration) is None:
+    if cluster_directory(configuration) is None:
         raise ConfigurationError(
             f"{options.HA_STORAGE_DIR.key} is not set",
             detail="JobManagers that stand by have to find the jobs of the one that leads",
-            hint="name a folder that all of them reach: hdfs://..., or one of a shared disk",
+            hint="name a directory that all of them reach: hdfs://..., or one of a shared disk",
         )
-    if configuration.get(options.HA_START_EMPTY):
+    if configuration.get(options.HA_SKIP_JOB_RECOVERY):
         raise ConfigurationError(
-            f"{options.HA_START_EMPTY.key} is for clusters of one JobManager",
+            f"{options.HA_SKIP_JOB_RECOVERY.key} is for clusters of one JobManager",
             detail="each one that takes over would suspend the jobs of the one before it",
         )
     stopping = asyncio.ensure_future(stop.wait())
@@ -187,7 +187,10 @@ async def serve(
                 raise
             begun = True
             logger.warning("%s", error)
-        except (ClusterError, OutputError) as error:  # errors of ZooKeeper or of the jobs' folder
+        except (
+            ClusterError,
+            OutputError,
+        ) as error:  # errors of ZooKeeper or of the jobs' directory
             if not begun:
                 raise
             logger.warning("%s", error)
@@ -204,20 +207,20 @@ async def _lead(
     secret = read_or_create_secret(secret_file(configuration))
     on_one_machine = is_loopback(configuration.get(options.JOBMANAGER_BIND_HOST))
     checkpoints = temporary_storage(configuration, shared=on_one_machine)
-    folder, kept = cluster_folder(configuration), None
-    named = folder is not None
+    directory, kept = cluster_directory(configuration), None
+    named = directory is not None
     if not (named or framework):
-        folder = default_folder(configuration)
+        directory = default_directory(configuration)
     with contextlib.ExitStack() as held:
         blobs = held.enter_context(tempfile.TemporaryDirectory(prefix="flowyarn-blobs-"))
         # The ports are opened first: if another JobManager has one of them, this one must fail
         # before it takes over the jobs.
         listeners = [held.enter_context(listener) for listener in rest_sockets(configuration)]
-        if folder is not None:
+        if directory is not None:
             try:
-                held.enter_context(only_one(folder, leadership is not None))
-                kept = await take_over(folder, awaited=named)
-                checkpoints = checkpoints_beside(folder, on_one_machine)
+                held.enter_context(only_one(directory, leadership is not None))
+                kept = await take_over(directory, awaited=named)
+                checkpoints = checkpoints_beside(directory, on_one_machine)
             except FlowyarnError as error:
                 if named:
                     raise
@@ -225,21 +228,21 @@ async def _lead(
         surroundings = await framework.lead() if framework else None
         launcher = ProcessLauncher(sys.executable, coordinator_sinks)
         launcher.warm_up()  # makes the first job start faster
-        # The zygote removes the folder, even if this process is killed.
+        # The zygote removes the directory, even if this process is killed.
         launcher.remove_at_end(Path(blobs))
         job_manager = JobManager(
             configuration,
             SystemClock(),
             epoch=f"{kept.epoch if kept else 0}-{secrets.token_hex(8)}",
             coordinators=CoordinatorProcesses(launcher, coordinator_sinks),
-            blob_folder=Path(blobs),
+            blob_directory=Path(blobs),
             checkpoints=checkpoints,
             kept=kept,
             driver=surroundings and surroundings.driver,
             workers=surroundings and surroundings.workers,
             archivist=Archivist(
                 partial(answers, configuration=configuration),
-                configuration.get(options.ARCHIVE_FOLDER),
+                configuration.get(options.ARCHIVE_DIRECTORY),
             ),
         )
         owners = [held.enter_context(surroundings.listener)] if surroundings else []
@@ -267,7 +270,7 @@ async def _serve(
     secret: bytes,
     listeners: list[socket.socket],
     owners: list[socket.socket],
-    kept: KeptJobs | None,
+    kept: JobPersistence | None,
     leadership: Leadership | None,
     work: Callable[[], Coroutine[Any, Any, None]] | None,
     stop: asyncio.Event,
@@ -286,7 +289,7 @@ async def _serve(
             rest_url=lambda: rest_url,
         )
         job_manager.start()
-        await job_manager.recover(begins_empty=configuration.get(options.HA_START_EMPTY))
+        await job_manager.recover(begins_empty=configuration.get(options.HA_SKIP_JOB_RECOVERY))
         port = configuration.get(options.HA_PORT if leadership else options.JOBMANAGER_PORT)
         if certificates is None and is_loopback(bind_host):
             # The port is bound but nobody listens there. It reserves the name of the Unix socket
@@ -358,30 +361,30 @@ async def _serve(
 @contextlib.contextmanager
 def _address_file(rest_url: str, rpc: str) -> Iterator[None]:
     """Leave the cluster's address where clients of this user look for it (client/discovery.py)."""
-    folder = os.environ.get("FLOW_PID_DIR")
-    if not folder:
+    directory = os.environ.get("FLOW_PID_DIR")
+    if not directory:
         yield
         return
     address = {"rest": rest_url, "rpc": rpc, "pid": os.getpid()}
-    with own_file(Path(folder, ADDRESS_FILES.replace("*", str(os.getpid()))), address):
+    with own_file(Path(directory, ADDRESS_FILES.replace("*", str(os.getpid()))), address):
         yield
 
 
 def _leave_word(job_manager: JobManager) -> None:
     """Tell `flow cluster stop`, which reads it, which jobs wait for the next JobManager."""
-    folder = os.environ.get("FLOW_PID_DIR")
+    directory = os.environ.get("FLOW_PID_DIR")
     waiting = [job for job in job_manager.jobs() if job_manager.ends.outlives_us(job.id)]
-    if not folder or not waiting:
+    if not directory or not waiting:
         return
     lines = []
     for job in waiting:
         checkpoints = job.checkpoints
-        where = checkpoints.folder if checkpoints and checkpoints.resumable else ""
+        where = checkpoints.directory if checkpoints and checkpoints.resumable else ""
         also = f"; elsewhere, `flow run -s {where} ...` does" if where else ""
         lines.append(f"Job {job.id} ({job.name}) is suspended.")
         lines.append(f"  The next start goes on with it{also}.")
     with contextlib.suppress(OSError):
-        path = Path(folder, f"flowyarn-{os.getpid()}-standalone.left")
+        path = Path(directory, f"flowyarn-{os.getpid()}-standalone.left")
         path.write_text(printable("\n".join(lines), lines=True) + "\n")
 
 

@@ -19,11 +19,11 @@ from flowyarn_engine.checkpoint.files import PRIVATE, LocalFiles, copy_files, fi
 from flowyarn_engine.checkpoint.metadata_pb2 import KEYED, CheckpointMetadata, OperatorMetadata
 from flowyarn_engine.checkpoint.savepoint_directory import (
     SAVEPOINT,
-    SavepointFolder,
+    SavepointDirectory,
     files_in,
     find_savepoint,
 )
-from flowyarn_engine.checkpoint.shared import SHARED, folder_beside, needed_by
+from flowyarn_engine.checkpoint.shared import SHARED, directory_beside, needed_by
 from flowyarn_engine.checkpoint.store import CHECKPOINT
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
@@ -40,7 +40,7 @@ from flowyarn_engine.jobmanager.storage.failed_call_store import (
 
 #: How often a checkpoint is tried to be copied: a running job deletes it when it has the next one.
 _TRIES_MAX: Final = 10
-#: How long a savepoint that `flow rehearse` has taken remains available for `--since` (ms).
+#: How long a savepoint that `flow rehearse` has taken remains available for `--fromSavepoint` (ms).
 REHEARSAL_RETENTION_MS: Final = 7 * 86_400_000
 _REHEARSAL_MARK: Final = "_rehearsal"
 #: The number of an operator's open windows that are named.
@@ -52,13 +52,13 @@ def last_checkpoint(graph: JobGraph) -> str | None:
     configuration = Configuration(dict(graph.configuration))
     settings = checkpoint_settings(configuration, graph, temporary_storage(configuration, True))
     try:
-        return None if settings is None else find_savepoint(settings.folder)[0]
+        return None if settings is None else find_savepoint(settings.directory)[0]
     except StateError:
         return None
 
 
-def job_folder(path: str) -> str:
-    """The folder of a job's checkpoints, given one of them; any other path as it is."""
+def job_directory(path: str) -> str:
+    """The directory of a job's checkpoints, given one of them; any other path as it is."""
     parent, _, name = path.rstrip("/").rpartition("/")
     return parent if name.startswith(CHECKPOINT) else path
 
@@ -74,7 +74,7 @@ def failed_calls_beside(path: str) -> bytes:
     store = DeadLetterStore(absolute(path))
     if store.record_files():
         return with_dead_letters(store.program(), store)
-    file = join(job_folder(absolute(path)), *BESIDE_CHECKPOINTS)
+    file = join(job_directory(absolute(path)), *BESIDE_CHECKPOINTS)
     if not files_of(file).exists(file):
         raise StateError(
             f"there are no failed calls in {path}",
@@ -89,11 +89,11 @@ def local_failed_calls(job_id: str) -> bytes | None:
     return archive_of(job_id)
 
 
-def namesakes_with_dead_letters(folder: Path) -> list[str]:
-    """Return the dead-letter directories of other jobs with the name of the job in `folder`."""
+def namesakes_with_dead_letters(directory: Path) -> list[str]:
+    """Return the dead-letter directories of other jobs with the name of the job in `directory`."""
     # The client may be unable to reach the storage, and the program may be missing.
     with suppress(OSError, FlowyarnError):
-        graph = JobGraph.FromString((folder / "job_graph").read_bytes())
+        graph = JobGraph.FromString((directory / "job_graph").read_bytes())
         if root := graph.configuration.get(options.FAILED_RECORDS_DIR.key):
             stores = DeadLetterStore.search(root, graph.name)
             return [store.path for store in stores if not store.path.endswith(graph.job_id)]
@@ -139,17 +139,17 @@ def expire_rehearsal_savepoints(newest: str, now_ms: int) -> None:
             is_marked = name.startswith(SAVEPOINT) and files.exists(mark)
             if is_marked and now_ms - int(files.read(mark)) > REHEARSAL_RETENTION_MS:
                 files.remove(mark)
-                SavepointFolder(files, join(directory, name)).dispose()
+                SavepointDirectory(files, join(directory, name)).dispose()
 
 
 def steady(
-    path: str, folder: Path | None, narrow: Callable[[CheckpointMetadata], None] = lambda _: None
+    path: str, directory: Path | None, narrow: Callable[[CheckpointMetadata], None] = lambda _: None
 ) -> tuple[str, str]:
     """A savepoint or checkpoint that stays while it is read, and what it is in words.
 
     Args:
-        path: as `flow run -s` takes it; of a job's folder the newest checkpoint is taken.
-        folder: where a checkpoint is copied to, by links if it is on the same disk. It is made.
+        path: as `flow run -s` takes it; of a job's directory the newest checkpoint is taken.
+        directory: where a checkpoint is copied to, by links if it is on the same disk. It is made.
             None: it is read where it is.
         narrow: removes from its metadata what need not be copied.
 
@@ -163,16 +163,18 @@ def steady(
             found, content = find_savepoint(path)
             when = datetime.fromtimestamp(content.timestamp_ms / 1000)
             told = f"{found} ({when:%d.%m.%Y %H:%M:%S})"
-            if content.savepoint or folder is None:
+            if content.savepoint or directory is None:
                 return found, told
             narrow(content)
-            shutil.rmtree(folder, ignore_errors=True)
-            copy = SavepointFolder(LocalFiles(), str(folder / found.rpartition("/")[2]))
+            shutil.rmtree(directory, ignore_errors=True)
+            copy = SavepointDirectory(LocalFiles(), str(directory / found.rpartition("/")[2]))
             copy.make()
             copy.write(files_of(found), found, metadata.write(content), files_in(content))
-            (folder / SHARED).mkdir()
-            shared = folder_beside(found)
-            paths = [(join(shared, one), str(folder / SHARED / one)) for one in needed_by(content)]
+            (directory / SHARED).mkdir()
+            shared = directory_beside(found)
+            paths = [
+                (join(shared, one), str(directory / SHARED / one)) for one in needed_by(content)
+            ]
             copy_files(files_of(found), LocalFiles(), paths)
             return copy.path, told
         except FlowyarnError:
@@ -181,8 +183,8 @@ def steady(
                 raise
 
 
-class SharedFolder:
-    """A folder of this user's alone that a cluster's tasks write to. Use it as a context.
+class SharedDirectory:
+    """A directory of this user's alone that a cluster's tasks write to. Use it as a context.
 
     Args:
         path: where it is made; it is removed at the end.
@@ -192,16 +194,18 @@ class SharedFolder:
         self.path = path
         self._files = files_of(path)
 
-    def __enter__(self) -> SharedFolder:
-        self._files.make_folders(self.path, PRIVATE)
+    def __enter__(self) -> SharedDirectory:
+        self._files.make_directories(self.path, PRIVATE)
         return self
 
     def __exit__(self, *_: object) -> None:
         self._files.remove(self.path)
 
-    def bring(self, folder: Path) -> None:
-        """Copy its files into a folder of this machine."""
-        paths = [(join(self.path, one), str(folder / one)) for one in self._files.names(self.path)]
+    def bring(self, directory: Path) -> None:
+        """Copy its files into a directory of this machine."""
+        paths = [
+            (join(self.path, one), str(directory / one)) for one in self._files.names(self.path)
+        ]
         copy_files(self._files, LocalFiles(), paths)
 
 

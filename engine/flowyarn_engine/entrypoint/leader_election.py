@@ -1,8 +1,8 @@
 """How one of several JobManagers becomes the leader: it makes a node in ZooKeeper.
 
 The node is gone with the leader's session, and whoever stands by makes it anew. ZooKeeper only
-chooses: what a leader can do that has lost its session, and does not know, is settled by the folder
-of the jobs (jobmanager/storage/job_store.py).
+chooses: what a leader can do that has lost its session, and does not know, is settled by the
+directory of the jobs (jobmanager/storage/job_store.py).
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ class ZooKeeperLeadership:
         self._node = leader_node(configuration)
         self._timeout_s = configuration.get(options.HA_ZOOKEEPER_TIMEOUT).to_seconds()
         self._loop = asyncio.get_running_loop()
-        self._patience: asyncio.TimerHandle | None = None
+        self._retry_timeout: asyncio.TimerHandle | None = None
         self._changed = asyncio.Event()
 
     async def win(self) -> bool:
@@ -182,11 +182,11 @@ class ZooKeeperLeadership:
         self._loop.call_soon_threadsafe(self._judge, state)
 
     def _judge(self, state: str) -> None:
-        if self._patience is not None:
-            self._patience.cancel()
-            self._patience = None
+        if self._retry_timeout is not None:
+            self._retry_timeout.cancel()
+            self._retry_timeout = None
         if state == "SUSPENDED":  # another JobManager may lead as soon as the session has expired
-            self._patience = self._loop.call_later(self._timeout_s, self.lost.set)
+            self._retry_timeout = self._loop.call_later(self._timeout_s, self.lost.set)
         elif state == "LOST":
             self.lost.set()
 

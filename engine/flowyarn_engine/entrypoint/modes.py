@@ -23,7 +23,7 @@ from flowyarn_engine.rest.job_responses import execution_result
 from flowyarn_engine.taskmanager.diagnostics.output import OutputPump, to_stderr, to_stdout
 
 #: An attached client that has sent no request for this long (s) counts as gone.
-CLIENT_PATIENCE_S: Final = 10.0
+CLIENT_RETRY_TIMEOUT_S: Final = 10.0
 #: A program that is told to stop may take this long to do so (s).
 PROGRAM_GRACE_S: Final = 2.0
 #: Error texts for YARN are cut to this length, since YARN keeps diagnostics in memory.
@@ -62,12 +62,12 @@ class Mode(Protocol):
         ...
 
 
-def mode_of(specification: Specification, folder: Path, application_id: str = "") -> Mode:
+def mode_of(specification: Specification, directory: Path, application_id: str = "") -> Mode:
     """What this application lives for.
 
     Args:
         specification: says so.
-        folder: of the container.
+        directory: of the container.
         application_id: begins the names of a program's jobs, see `Application`.
 
     Raises:
@@ -77,9 +77,9 @@ def mode_of(specification: Specification, folder: Path, application_id: str = ""
         case "session":
             return Session()
         case "per-job":
-            return PerJob(folder / JOB_FILE, specification.attached)
+            return PerJob(directory / JOB_FILE, specification.attached)
         case "application":
-            return Application(specification.program, folder, application_id)
+            return Application(specification.program, directory, application_id)
     raise ClusterError(f"{specification.mode!r} is no mode of a cluster on YARN")
 
 
@@ -131,9 +131,9 @@ class PerJob:
             await job_manager.cancel(self.job_id)
             job = await job_manager.wait_ended(self.job_id)
         await keep(job)
-        await job_manager.operations.wait_seen(CLIENT_PATIENCE_S)
+        await job_manager.operations.wait_seen(CLIENT_RETRY_TIMEOUT_S)
         if self._has_client:
-            await job_manager.results.wait_fetched(self.job_id, CLIENT_PATIENCE_S)
+            await job_manager.results.wait_fetched(self.job_id, CLIENT_RETRY_TIMEOUT_S)
         return outcome_of_job(job)
 
 
@@ -142,17 +142,19 @@ class Application:
 
     Args:
         program: `program` and `context`, as `flow run` gives them to its child.
-        folder: the container's, in which the program runs.
+        directory: the container's, in which the program runs.
         application_id: makes the ids of its jobs. A program that runs again, in a later attempt,
             submits its jobs in the same order, and so finds what has become of them.
     """
 
     job_id = ""
 
-    def __init__(self, program: Mapping[str, Any], folder: Path, application_id: str = "") -> None:
+    def __init__(
+        self, program: Mapping[str, Any], directory: Path, application_id: str = ""
+    ) -> None:
         self._program = program
         self._application_id = application_id
-        self._folder = folder
+        self._directory = directory
 
     async def wait_until_ready(self) -> None:
         """See Mode."""
@@ -176,7 +178,7 @@ class Application:
                 *(["-P"] if sys.flags.safe_path else []),
                 "-m",
                 _PROGRAM_MODULE,
-                cwd=self._folder,
+                cwd=self._directory,
                 env={**os.environ, **self._variables(rest_url)},
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=program_out,
@@ -209,11 +211,11 @@ class Application:
             **(context.get("configuration") or {}),
             "execution.target": "remote",
             "rest.address": rest_url,
-            "security.internal.secret-file": str((self._folder / SECRET_FILE).resolve()),
+            "security.internal.secret-file": str((self._directory / SECRET_FILE).resolve()),
         }
         # The arguments are passed in a file: an environment variable is too short for a long
         # command line.
-        described = self._folder / "program.json"
+        described = self._directory / "program.json"
         described.touch(mode=0o600)
         described.write_text(json.dumps(self._program.get("program") or {}))
         return {

@@ -119,7 +119,7 @@ def announce_ready() -> None:
 
 
 def secret_file(configuration: Configuration) -> Path:
-    """Where the cluster's secret is kept: as configured, or in the user's own folder.
+    """Where the cluster's secret is kept: as configured, or in the user's own directory.
 
     Raises:
         ConfigurationError: neither is there.
@@ -131,7 +131,7 @@ def secret_file(configuration: Configuration) -> Path:
         return Path.home() / ".flowyarn" / "secret"
     except RuntimeError as error:
         raise ConfigurationError(
-            "this user has no home folder in which the cluster's secret could be kept",
+            "this user has no home directory in which the cluster's secret could be kept",
             hint="set HOME, or say where it is: security.internal.secret-file",
         ) from error
 
@@ -151,8 +151,8 @@ def configure_logging(
         return
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     log_handlers.make_private(path)
-    folder = find_config_dir(config_dir)
-    settings_file = folder / LOGGING_FILE if folder is not None else None
+    directory = find_config_dir(config_dir)
+    settings_file = directory / LOGGING_FILE if directory is not None else None
     log_max = configuration.get(options.LOG_MAX)
     if settings_file is not None and settings_file.is_file():
         placeholders = {"{log_file}": str(path), "{log_max}": log_max}
@@ -200,12 +200,12 @@ def log_file(configuration: Configuration, kind: str) -> Path | None:
     named = os.environ.get("FLOW_LOG_FILE")
     if named:
         return Path(named)
-    folder = configuration.get(options.LOG_DIR)
-    if not folder:
+    directory = configuration.get(options.LOG_DIR)
+    if not directory:
         return None
     host = socket.gethostname()
     name = f"flowyarn-{user_name()}-{kind}-{os.getpid()}-{host}.log"
-    return Path(folder).expanduser() / name
+    return Path(directory).expanduser() / name
 
 
 def _fill_in(value: Any, texts: dict[str, Any]) -> Any:
@@ -221,7 +221,7 @@ def _parse(kind: str, arguments: Sequence[str] | None) -> tuple[str | None, dict
         prog=kind,
         description=f"Runs a {kind} process of flowyarn; `flow cluster {kind} start` starts one.",
     )
-    parser.add_argument("--configDir", metavar="FOLDER", help="the folder of flow-conf.yaml")
+    parser.add_argument("--configDir", metavar="DIRECTORY", help="the directory of flow-conf.yaml")
     parser.add_argument(
         "-D",
         action="append",

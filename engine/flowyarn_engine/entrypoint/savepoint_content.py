@@ -40,9 +40,9 @@ def describe(path: str) -> dict[str, Any]:
     Raises:
         FlowyarnError: it is none, or cannot be read.
     """
-    folder, content = find_savepoint(path)
+    directory, content = find_savepoint(path)
     return {
-        "path": folder,
+        "path": directory,
         "savepoint": content.savepoint,
         "job-id": content.job_id,
         "job-name": content.job_name,
@@ -59,21 +59,21 @@ def describe(path: str) -> dict[str, Any]:
                 "max-parallelism": operator.max_parallelism,
                 "coordinator-bytes": len(operator.coordinator),
                 "uncommitted": sum(len(subtask.committables) for subtask in operator.subtasks),
-                "states": list(_states(folder, operator)),
+                "states": list(_states(directory, operator)),
             }
             for operator in content.operators
         ],
     }
 
 
-def _states(folder: str, operator: OperatorMetadata) -> Iterator[dict[str, Any]]:
+def _states(directory: str, operator: OperatorMetadata) -> Iterator[dict[str, Any]]:
     """An operator's states by name, all their parts together."""
     by_name: dict[tuple[str, bool], list[StateSection]] = {}
     for subtask in operator.subtasks:
         for section in subtask.sections:
             by_name.setdefault((section.name, section.distribution == KEYED), []).append(section)
     for (name, keyed), parts in by_name.items():
-        classes = set().union(*(_classes(folder, part) for part in parts))
+        classes = set().union(*(_classes(directory, part) for part in parts))
         yield {
             "name": name,
             "kind": parts[0].content,
@@ -102,10 +102,10 @@ def check_state(graph: JobGraph) -> None:
         StateError: it does not, and is not allowed to leave any behind.
         FlowyarnError: the savepoint cannot be read.
     """
-    folder, content = find_savepoint(graph.savepoint_path)
+    directory, content = find_savepoint(graph.savepoint_path)
     copy = JobGraph()
     copy.CopyFrom(graph)  # it is given what is known from the state
-    Restore(content, folder, copy)
+    Restore(content, directory, copy)
 
 
 def check_classes(graph: JobGraph) -> None:
@@ -117,7 +117,7 @@ def check_classes(graph: JobGraph) -> None:
         StateError: one is missing.
     """
     try:
-        folder, content = find_savepoint(graph.savepoint_path)
+        directory, content = find_savepoint(graph.savepoint_path)
     except FlowyarnError as error:
         logger.debug("left to the JobManager path=%s: %s", graph.savepoint_path, error)
         return
@@ -127,11 +127,12 @@ def check_classes(graph: JobGraph) -> None:
             continue
         sections = [section for subtask in operator.subtasks for section in subtask.sections]
         for section in {section.name: section for section in reversed(sections)}.values():
-            for module, name in sorted(_classes(folder, section)):
+            for module, name in sorted(_classes(directory, section)):
                 if not _has(graph.environment, module, name):
                     raise StateError(
                         f"the program does not have the class {module}.{name}",
-                        detail=f"state {section.name!r} of {operator.name} needs it, in {folder}",
+                        detail=f"state {section.name!r} of {operator.name} needs it, in "
+                        f"{directory}",
                         hint="keep it under that name; or leave that state behind: give the "
                         "operator another `uid`, and start with `flow run -n`",
                     )
@@ -152,9 +153,9 @@ def _has(environment: Environment, module: str, name: str) -> bool:
     return True
 
 
-def _classes(folder: str, section: StateSection) -> set[tuple[str, str]]:
+def _classes(directory: str, section: StateSection) -> set[tuple[str, str]]:
     """What the first entries of a part need."""
-    path = join(folder, section.file)
+    path = join(directory, section.file)
     with files_of(path).open(path) if section.file else io.BytesIO(section.inline) as file:
         first = next(read_pieces(file, sections.from_message(section, "")), None)
     return references_in(first.data) if first is not None else set()

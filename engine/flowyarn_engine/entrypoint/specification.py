@@ -20,7 +20,7 @@ class Specification:
 
     Attributes:
         mode: "session", "per-job" or "application".
-        base_url: of `.flowyarn/` of the user; see application_folder.py.
+        base_url: of `.flowyarn/` of the user; see application_directory.py.
         staging_url: The parent of the directory with the application's uploaded files.
         archives: The URLs of the shared archives that the application's containers need.
         name: of the application.
@@ -41,13 +41,13 @@ class Specification:
     program: Mapping[str, Any] = field(default_factory=dict)
 
     @staticmethod
-    def read(folder: Path) -> Specification:
-        """The specification in a container's folder.
+    def read(directory: Path) -> Specification:
+        """The specification in a container's directory.
 
         Raises:
             ClusterError: there is none, or it is none.
         """
-        path = folder / APPLICATION_FILE
+        path = directory / APPLICATION_FILE
         try:
             said = json.loads(path.read_text())
             return Specification(

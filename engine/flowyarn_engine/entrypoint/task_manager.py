@@ -111,7 +111,7 @@ async def serve(
 
 
 def requested_by_job_manager(
-    configuration: Configuration, *, host: str, folder: Path, secret: Path
+    configuration: Configuration, *, host: str, directory: Path, secret: Path
 ) -> Configuration:
     """The configuration of a TaskManager that a JobManager has asked a framework for.
 
@@ -119,7 +119,7 @@ def requested_by_job_manager(
         configuration: the cluster's; what the JobManager has said in this process's environment
             (FLOW_JOBMANAGER, FLOW_TM_ID) lies over it.
         host: how others reach this process.
-        folder: for temporary files, if nobody has said where they go.
+        directory: for temporary files, if nobody has said where they go.
         secret: the file with the cluster's.
 
     Raises:
@@ -142,7 +142,7 @@ def requested_by_job_manager(
     if not configuration.contains(options.TASKMANAGER_BIND_HOST):
         own[options.TASKMANAGER_BIND_HOST.key] = ANYWHERE
     if not configuration.contains(options.TMP_DIRS):
-        own[options.TMP_DIRS.key] = str(folder)
+        own[options.TMP_DIRS.key] = str(directory)
     return Configuration({**configuration.to_dict(), **own})
 
 

@@ -30,7 +30,7 @@ from flowyarn.datastream.window_assigner import (
     SlidingEventTimeWindows,
     SlidingProcessingTimeWindows,
 )
-from flowyarn.expressions.from_function import NoExpression, expression_of
+from flowyarn.expressions.from_function import UnsupportedFunction, expression_of
 from flowyarn.expressions.merging import merges
 from flowyarn_engine.functions.mutation_analysis import fields_read, only_reads
 
@@ -63,11 +63,11 @@ def step_expression(spec: MapSpec | FlatMapSpec | FilterSpec | ReduceSpec) -> Ex
     """What the function of a step computes.
 
     Raises:
-        NoExpression: it has to be called for each record; the text says why.
+        UnsupportedFunction: it has to be called for each record; the text says why.
     """
     expression = expression_of(spec.function)
     if expression.is_many and not isinstance(spec, FlatMapSpec):
-        raise NoExpression("it gives a list or a generator")
+        raise UnsupportedFunction("it gives a list or a generator")
     return expression
 
 
@@ -80,11 +80,11 @@ def _fields_read(spec: OperatorSpec) -> frozenset[int | str] | None:
 def _expression(spec: OperatorSpec, configuration: Mapping[str, str]) -> Expression | None:
     if not isinstance(spec, EXPRESSIVE):
         return None
-    if not Configuration(configuration).get(options.COLUMN_FUNCTIONS):
+    if not Configuration(configuration).get(options.VECTORIZATION):
         return None
     try:
         return step_expression(spec)
-    except NoExpression:
+    except UnsupportedFunction:
         return None
 
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.expressions.from_function import NoExpression
+from flowyarn.expressions.from_function import UnsupportedFunction
 from flowyarn_engine.functions.properties import EXPRESSIVE, step_expression
 
 if TYPE_CHECKING:
@@ -16,10 +16,8 @@ if TYPE_CHECKING:
 def describe_functions(graph: StreamGraph) -> list[str]:
     """For each function that might run on columns a line: that it does or could, or why not."""
     on_columns = "on columns, where records come so"
-    if not Configuration(graph.configuration).get(options.COLUMN_FUNCTIONS):
-        on_columns = (
-            f"called for each record; could run on columns ({options.COLUMN_FUNCTIONS.key})"
-        )
+    if not Configuration(graph.configuration).get(options.VECTORIZATION):
+        on_columns = f"called for each record; could run on columns ({options.VECTORIZATION.key})"
     lines = []
     for node in graph.nodes:
         spec = node.transformation.spec
@@ -27,6 +25,6 @@ def describe_functions(graph: StreamGraph) -> list[str]:
             try:
                 step_expression(spec)
                 lines.append(f"{node.name}: {on_columns}")
-            except NoExpression as reason:
+            except UnsupportedFunction as reason:
                 lines.append(f"{node.name}: called for each record: {reason}")
     return lines

@@ -111,7 +111,7 @@ class CachedFile(_message.Message):
     def __init__(self, name: _Optional[str] = ..., path: _Optional[str] = ..., blob: _Optional[str] = ..., executable: bool = ...) -> None: ...
 
 class Environment(_message.Message):
-    __slots__ = ("digest", "python_files", "archives", "requirements", "python_executable", "local_paths", "working_directory", "stored", "settings", "classes", "program", "python_version", "packages_folder", "archives_folder", "variables")
+    __slots__ = ("digest", "python_files", "archives", "requirements", "python_executable", "local_paths", "working_directory", "stored", "settings", "classes", "program", "python_version", "packages_directory", "archives_directory", "variables")
     class StoredEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -138,8 +138,8 @@ class Environment(_message.Message):
     CLASSES_FIELD_NUMBER: _ClassVar[int]
     PROGRAM_FIELD_NUMBER: _ClassVar[int]
     PYTHON_VERSION_FIELD_NUMBER: _ClassVar[int]
-    PACKAGES_FOLDER_FIELD_NUMBER: _ClassVar[int]
-    ARCHIVES_FOLDER_FIELD_NUMBER: _ClassVar[int]
+    PACKAGES_DIRECTORY_FIELD_NUMBER: _ClassVar[int]
+    ARCHIVES_DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     VARIABLES_FIELD_NUMBER: _ClassVar[int]
     digest: str
     python_files: _containers.RepeatedScalarFieldContainer[str]
@@ -153,10 +153,10 @@ class Environment(_message.Message):
     classes: _containers.ScalarMap[str, str]
     program: str
     python_version: str
-    packages_folder: str
-    archives_folder: str
+    packages_directory: str
+    archives_directory: str
     variables: bytes
-    def __init__(self, digest: _Optional[str] = ..., python_files: _Optional[_Iterable[str]] = ..., archives: _Optional[_Iterable[str]] = ..., requirements: _Optional[str] = ..., python_executable: _Optional[str] = ..., local_paths: _Optional[_Iterable[str]] = ..., working_directory: _Optional[str] = ..., stored: _Optional[_Mapping[str, str]] = ..., settings: _Optional[str] = ..., classes: _Optional[_Mapping[str, str]] = ..., program: _Optional[str] = ..., python_version: _Optional[str] = ..., packages_folder: _Optional[str] = ..., archives_folder: _Optional[str] = ..., variables: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, digest: _Optional[str] = ..., python_files: _Optional[_Iterable[str]] = ..., archives: _Optional[_Iterable[str]] = ..., requirements: _Optional[str] = ..., python_executable: _Optional[str] = ..., local_paths: _Optional[_Iterable[str]] = ..., working_directory: _Optional[str] = ..., stored: _Optional[_Mapping[str, str]] = ..., settings: _Optional[str] = ..., classes: _Optional[_Mapping[str, str]] = ..., program: _Optional[str] = ..., python_version: _Optional[str] = ..., packages_directory: _Optional[str] = ..., archives_directory: _Optional[str] = ..., variables: _Optional[bytes] = ...) -> None: ...
 
 class JobGraph(_message.Message):
     __slots__ = ("format_version", "job_id", "name", "vertices", "edges", "batch", "configuration", "environment", "cached_files", "plan_json", "blobs", "owner", "savepoint_path", "allow_non_restored_state", "cancel_on_client_exit")

@@ -6,27 +6,28 @@ from typing import Final
 
 from msgspec import Struct
 
-#: The key in a graph's configuration that marks such a job; its value is a `Rehearsed`, as JSON.
+#: The key in a graph's configuration that marks such a job; its value is a `RehearsalConfig`, as
+#: JSON.
 REHEARSED: Final = "$internal.rehearsed"
 #: The environment variable that tells a program and its functions that the job is not real.
 REHEARSAL_VARIABLE: Final = "FLOWYARN_REHEARSAL"
-#: The suffix of the files with `Notes`, as JSON, of which each subtask writes one.
+#: The suffix of the files with `RehearsalReport`, as JSON, of which each subtask writes one.
 NOTES_SUFFIX: Final = ".notes"
 
 
-class Rehearsed(Struct, frozen=True, kw_only=True):
+class RehearsalConfig(Struct, frozen=True, kw_only=True):
     """What tasks are told.
 
     Attributes:
-        folder: where they write their notes; a path or URL.
+        directory: where they write their notes; a path or URL.
         allowed: the hosts and programs that functions may reach.
     """
 
-    folder: str
+    directory: str
     allowed: tuple[str, ...]
 
 
-class Notes(Struct, frozen=True, kw_only=True):
+class RehearsalReport(Struct, frozen=True, kw_only=True):
     """What a subtask tells when it has ended, however it did.
 
     Attributes:

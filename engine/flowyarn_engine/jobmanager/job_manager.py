@@ -31,7 +31,7 @@ from flowyarn_engine.jobmanager.control.expected_slots import ExpectedSlots
 from flowyarn_engine.jobmanager.drivers.driver import WorkerDriver
 from flowyarn_engine.jobmanager.drivers.worker_events import WorkerEvents
 from flowyarn_engine.jobmanager.job_recovery import JobRecovery
-from flowyarn_engine.jobmanager.job_termination import JobEnds
+from flowyarn_engine.jobmanager.job_termination import JobTermination
 from flowyarn_engine.jobmanager.jobmaster import job_messages as jm
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import (
     DefaultStorage,
@@ -54,7 +54,7 @@ from flowyarn_engine.jobmanager.scaling_controller import Scaling
 from flowyarn_engine.jobmanager.settings import restart_strategy, settings
 from flowyarn_engine.jobmanager.storage.blob_store import BlobStore
 from flowyarn_engine.jobmanager.storage.failed_call_store import FailedCalls
-from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_storages import JobStorages
 from flowyarn_engine.jobmanager.task_manager_connections import TaskManagerConnections
 from flowyarn_engine.rpc import control_pb2 as pb
@@ -72,7 +72,7 @@ class JobManager:
         clock: tells the time.
         epoch: the leader epoch: unique among all JobManagers that this cluster ever had.
         coordinators: starts coordinator hosts; without it, jobs with coordinators fail.
-        blob_folder: where blobs are kept (it exists and is this user's alone); None: in memory.
+        blob_directory: where blobs are kept (it exists and is this user's alone); None: in memory.
         checkpoints: where checkpoints go if no option says it; None: among the temporary files.
         kept: the jobs that are to outlive this JobManager, which leads them; None: none does.
         driver, workers: who brings TaskManagers, and how they are asked for; None: they come by
@@ -98,9 +98,9 @@ class JobManager:
         *,
         epoch: str,
         coordinators: CoordinatorFactory | None = None,
-        blob_folder: Path | None = None,
+        blob_directory: Path | None = None,
         checkpoints: DefaultStorage | None = None,
-        kept: KeptJobs | None = None,
+        kept: JobPersistence | None = None,
         driver: WorkerDriver | None = None,
         workers: working.WorkerSettings | None = None,
         archivist: Archivist | None = None,
@@ -132,7 +132,7 @@ class JobManager:
         )
         master = self._plane.dispatcher.master
         self._storages = JobStorages(self._storage_settings, self._storage_said, self.now_ms, kept)
-        self.ends = JobEnds(
+        self.ends = JobTermination(
             self._plane, self._storages, kept, archivist, self._changed, self.now_ms
         )
         self._coordinators = CoordinatorHosts(
@@ -142,7 +142,7 @@ class JobManager:
             lambda job, why: self._post(cp.CoordinatorsEnded(job, why, self.now_ms())),
             self._coordinators_said,
         )
-        self._blobs = BlobStore(blob_folder)
+        self._blobs = BlobStore(blob_directory)
         self.failed_calls = FailedCalls(self.blob)
         self._recovery: JobRecovery | None = None
         if kept is not None:
@@ -276,7 +276,7 @@ class JobManager:
     def _keep_failed_call(self, job_id: str, call: pb.FailedCall) -> None:
         master = self._plane.dispatcher.job(job_id)
         if master is not None and not master.status.is_terminal_state():
-            master.put_aside = self.failed_calls.add(master.graph, call)
+            master.dead_letter = self.failed_calls.add(master.graph, call)
 
     def blob(self, digest: str) -> bytes | None:
         """A blob of a job that runs (`rpc.link.BlobSource`)."""
@@ -525,7 +525,7 @@ class JobManager:
             go_on = pb.ToSlot(go_on=pb.GoOn())
             self._if_leader(partial(self._coordinators.send, job_id, go_on))
         else:
-            self._post(cp.CoordinatorsSaid(job_id, message, self.now_ms()))
+            self._post(cp.CoordinatorNotification(job_id, message, self.now_ms()))
 
     def _storage_settings(self, job_id: str) -> JobCheckpointSettings:
         checkpoints = self._plane.dispatcher.master(job_id).checkpoints
@@ -533,7 +533,7 @@ class JobManager:
         return checkpoints.settings
 
     def _storage_said(self, job_id: str, answer: StorageAnswer) -> None:
-        self._post(cp.StorageSaid(job_id, answer, self.now_ms()))
+        self._post(cp.StorageResult(job_id, answer, self.now_ms()))
 
     def _changed(self, job_id: str) -> None:
         event = self._changes.pop(job_id, None)

@@ -18,7 +18,7 @@ from flowyarn_engine.jobmanager.jobmaster.job_messages import JobEnd, Recovered
 from flowyarn_engine.jobmanager.monitoring.archive import Archive
 from flowyarn_engine.jobmanager.monitoring.archive import read as read_archive
 from flowyarn_engine.jobmanager.storage.blob_store import BlobStore
-from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_storages import JobStorages
 from flowyarn_engine.jobmanager.storage.job_store import StoredJob
 from flowyarn_engine.rpc.commands import failure
@@ -41,7 +41,7 @@ class JobRecovery:
 
     def __init__(
         self,
-        kept: KeptJobs,
+        kept: JobPersistence,
         dispatcher: Dispatcher,
         blobs: BlobStore,
         storages: JobStorages,
@@ -65,7 +65,9 @@ class JobRecovery:
         """
         checkpoints = self._checkpoint_settings(graph)
         if checkpoints is not None:
-            graph.configuration[options.CHECKPOINT_DIR.key] = checkpoints.folder.rpartition("/")[0]
+            graph.configuration[options.CHECKPOINT_DIR.key] = checkpoints.directory.rpartition("/")[
+                0
+            ]
             if not checkpoints.shared:
                 graph.configuration[options.CHECKPOINT_STORAGE.key] = "jobmanager"
         blobs: Mapping[str, bytes] = {
@@ -118,7 +120,7 @@ class JobRecovery:
     def _suspend(self, job: StoredJob, now_ms: int) -> None:
         """End a job that nobody goes on with."""
         checkpoints = self._checkpoint_settings(job.graph)
-        hint = goes_on_from(checkpoints.folder) if checkpoints and checkpoints.enabled else ""
+        hint = goes_on_from(checkpoints.directory) if checkpoints and checkpoints.enabled else ""
         cause = failure("JobSuspended", "its cluster has started empty", hint=hint)
         logger.warning("job suspended job=%s cause=%s\n%s", job.graph.job_id, cause.message, hint)
         end = JobEnd(JobStatus.SUSPENDED, now_ms, now_ms, cause, True)

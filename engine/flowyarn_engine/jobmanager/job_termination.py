@@ -10,12 +10,12 @@ from flowyarn_engine.jobmanager.control.control_plane import ControlPlane
 from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 from flowyarn_engine.jobmanager.monitoring import views
 from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
-from flowyarn_engine.jobmanager.monitoring.completed_jobs import EndedJobs
-from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.monitoring.completed_jobs import CompletedJobs
+from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_storages import JobStorages
 
 
-class JobEnds:
+class JobTermination:
     """Sees jobs to their end, and shows them afterwards; on the JobManager's loop.
 
     A job that outlives JobManagers has ended for good when that is kept beside it. Until then the
@@ -37,7 +37,7 @@ class JobEnds:
         self,
         plane: ControlPlane,
         storages: JobStorages,
-        kept: KeptJobs | None,
+        kept: JobPersistence | None,
         archivist: Archivist | None,
         changed: Callable[[str], None],
         now_ms: Callable[[], int],
@@ -49,7 +49,7 @@ class JobEnds:
         self._archivist = archivist
         self._changed = changed
         self._now_ms = now_ms
-        self._shown = EndedJobs()
+        self._shown = CompletedJobs()
 
     # ------------------------------------------------------------------ questions
 

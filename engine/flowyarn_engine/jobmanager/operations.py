@@ -51,10 +51,10 @@ class Operations:
             self._seen.set()
         return outcome
 
-    async def wait_seen(self, patience_s: float) -> None:
+    async def wait_seen(self, retry_timeout_s: float) -> None:
         """Wait until every outcome was asked for; not for ever."""
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout(retry_timeout_s):
                 while self._running or self._unseen:
                     self._seen.clear()
                     await self._seen.wait()

@@ -14,12 +14,12 @@ from flowyarn.errors import ClusterError, ConfigurationError, StateError
 from flowyarn.io.filesystems import absolute, join
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.checkpoint.messages import Savepoint, SavepointEnded
-from flowyarn_engine.checkpoint.savepoint_directory import SAVEPOINT, SavepointFolder
+from flowyarn_engine.checkpoint.savepoint_directory import SAVEPOINT, SavepointDirectory
 from flowyarn_engine.checkpoint.store import METADATA
 from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 
-#: The name of a savepoint's folder has this many digits of the job's id, and this many random ones,
-#: as in Flink.
+#: The name of a savepoint's directory has this many digits of the job's id, and this many random
+#: ones, as in Flink.
 _JOB_DIGITS: Final = 6
 _RANDOM_BYTES: Final = 6
 
@@ -62,18 +62,18 @@ class Savepoints:
 
         Args:
             job_id: the job.
-            directory: where the savepoint's folder is made; None: where the job's options say, or
-                the cluster's.
+            directory: where the savepoint's directory is made; None: where the job's options say,
+                or the cluster's.
 
         Returns:
-            its folder.
+            its directory.
 
         Raises:
             FlowyarnError: the job is not there, does not run, or cannot have a savepoint now.
         """
-        folder = self._folder(job_id, directory)
-        await self._ask(job_id, Savepoint(token_hex(8), folder))
-        return folder
+        path = self._directory(job_id, directory)
+        await self._ask(job_id, Savepoint(token_hex(8), path))
+        return path
 
     async def stop(
         self,
@@ -92,24 +92,24 @@ class Savepoints:
             cancel: it is CANCELED then; else FINISHED.
 
         Returns:
-            the savepoint's folder, when the job is over.
+            the savepoint's directory, when the job is over.
 
         Raises:
             FlowyarnError: see `take`: then the job goes on. Or it did not end well.
         """
-        folder = self._folder(job_id, directory)
+        path = self._directory(job_id, directory)
         master = self._master(job_id)
         restarts = master.restarts
         await self._ask(
-            job_id, Savepoint(token_hex(8), folder, stop=not drain, drain=drain, cancel=cancel)
+            job_id, Savepoint(token_hex(8), path, stop=not drain, drain=drain, cancel=cancel)
         )
         while not self._is_over(job_id):
             if master.restarts > restarts:
-                raise self._not_stopped(master, folder, "it was restarted, and goes on")
+                raise self._not_stopped(master, path, "it was restarted, and goes on")
             await self._wait_changed(job_id)
         if master.status is JobStatus.FAILED:
-            raise self._not_stopped(master, folder, "it failed")
-        return folder
+            raise self._not_stopped(master, path, "it failed")
+        return path
 
     async def checkpoint(self, job_id: str) -> int:
         """Take a checkpoint now; gives its id.
@@ -141,22 +141,22 @@ class Savepoints:
             await self._ask(job_id, wish)
 
     async def dispose(self, path: str) -> None:
-        """Delete a savepoint, given by its folder or the `_metadata` in it.
+        """Delete a savepoint, given by its directory or the `_metadata` in it.
 
         Raises:
             FlowyarnError: it is none, or cannot be deleted.
         """
-        folder = absolute(path.rstrip("/").removesuffix("/" + METADATA))
-        await asyncio.to_thread(SavepointFolder(files_of(folder), folder).dispose)
+        directory = absolute(path.rstrip("/").removesuffix("/" + METADATA))
+        await asyncio.to_thread(SavepointDirectory(files_of(directory), directory).dispose)
 
-    def _folder(self, job_id: str, directory: str | None) -> str:
-        """A new folder's path."""
+    def _directory(self, job_id: str, directory: str | None) -> str:
+        """A new directory's path."""
         usual = self._checked(job_id)
         directory = directory or usual
         if not directory:
             raise ConfigurationError(
                 "nobody says where savepoints go",
-                hint=f"name a folder, or set {options.SAVEPOINT_DIR.key}",
+                hint=f"name a directory, or set {options.SAVEPOINT_DIR.key}",
             )
         name = f"{SAVEPOINT}{job_id[:_JOB_DIGITS]}-{token_hex(_RANDOM_BYTES)}"
         return join(absolute(directory), name)
@@ -181,17 +181,17 @@ class Savepoints:
         self._want(job_id, savepoint)
         answer: SavepointEnded = await asked
         if answer.failure:
-            what = "has no new savepoint" if savepoint.folder else "has no new checkpoint"
+            what = "has no new savepoint" if savepoint.directory else "has no new checkpoint"
             if savepoint.parallelism:
                 what = "keeps its parallelism"
             raise ClusterError(f"job {job_id} {what}", detail=answer.failure)
         return answer
 
-    def _not_stopped(self, master: JobMaster, folder: str, what: str) -> ClusterError:
+    def _not_stopped(self, master: JobMaster, directory: str, what: str) -> ClusterError:
         assert master.failures.root is not None, "it had a reason"
         return ClusterError(
             f"the savepoint of job {master.job_id} is complete, but the job did not stop: {what}",
-            detail=f"{master.failures.root.failure.message}\nsavepoint: {folder}",
+            detail=f"{master.failures.root.failure.message}\nsavepoint: {directory}",
             hint="if it goes on, stop it again: a job that starts from that savepoint repeats what "
             "this one has done since",
         )

@@ -25,7 +25,7 @@ import mmh3
 from flowyarn.common.time import Instant
 from flowyarn.common.types import Row
 from flowyarn.errors import TypeMismatchError
-from flowyarn.records.batch import KeyNumbers
+from flowyarn.records.batch import KeyIds
 from flowyarn.system.text import short
 from flowyarn_engine.keys.validation import usable
 
@@ -301,9 +301,7 @@ class KeyGrouper:
             known.clear()
         return subtasks
 
-    def subtasks_of_column(
-        self, column: pa.Array
-    ) -> tuple[np.ndarray[Any, Any], KeyNumbers | None]:
+    def subtasks_of_column(self, column: pa.Array) -> tuple[np.ndarray[Any, Any], KeyIds | None]:
         """The subtask of each value of a column, as int64; only distinct values are hashed.
 
         Returns:
@@ -332,7 +330,7 @@ class KeyGrouper:
         table = np.array(distinct, np.int64)
         return table[indices.to_numpy(zero_copy_only=False)], None
 
-    def _by_index(self, column: pa.Array) -> tuple[np.ndarray[Any, Any], KeyNumbers]:
+    def _by_index(self, column: pa.Array) -> tuple[np.ndarray[Any, Any], KeyIds]:
         """The same by the numbers of the values: most of them are known from batches before."""
         import numpy as np
 
@@ -347,4 +345,4 @@ class KeyGrouper:
         if len(index) > known:
             new = np.array(self.subtasks(index.values[known:]), np.int64)
             self._subtask_of = np.append(self._subtask_of, new)
-        return self._subtask_of.take(numbers), KeyNumbers(index, numbers)
+        return self._subtask_of.take(numbers), KeyIds(index, numbers)

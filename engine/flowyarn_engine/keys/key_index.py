@@ -10,7 +10,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from flowyarn.records.batch import KeyNumbers
+from flowyarn.records.batch import KeyIds
 from flowyarn_engine.keys.column_index import ColumnIndex
 from flowyarn_engine.keys.number_table import NumberTable
 
@@ -34,9 +34,7 @@ class KeyIndex:
         #: -1.
         self._translations: WeakKeyDictionary[object, Numbers] = WeakKeyDictionary()
 
-    def number(
-        self, columns: Sequence[pa.Array], given: KeyNumbers | None = None
-    ) -> Numbers | None:
+    def number(self, columns: Sequence[pa.Array], given: KeyIds | None = None) -> Numbers | None:
         """The number of each record's key.
 
         Args:
@@ -75,7 +73,7 @@ class KeyIndex:
             self.values.extend(zip(*parts, strict=True))
         return numbers
 
-    def _translated(self, columns: Sequence[pa.Array], given: KeyNumbers) -> Numbers:
+    def _translated(self, columns: Sequence[pa.Array], given: KeyIds) -> Numbers:
         """By the numbers of an exchange; only keys that are new are looked at."""
         table = self._translations.get(given.given_by)
         total = int(given.numbers.max()) + 1

@@ -51,33 +51,33 @@ def _size(row: Any) -> int:
 class BatchBuffer:
     """Batches that wait to be sent together. Marks behind the last record are kept apart."""
 
-    __slots__ = ("_batches", "_sizes", "_trailing_mark", "bytes", "rows")
+    __slots__ = ("_batches", "_sizes", "_trailing_watermark", "bytes", "rows")
 
     def __init__(self) -> None:
         self._batches: list[RecordBatch] = []
         self._sizes: list[int] = []
-        self._trailing_mark: int | None = None
+        self._trailing_watermark: int | None = None
         #: The number of buffered records.
         self.rows = 0
         #: The size of the buffered records, about.
         self.bytes = 0
 
     def __bool__(self) -> bool:
-        return bool(self._batches) or self._trailing_mark is not None
+        return bool(self._batches) or self._trailing_watermark is not None
 
     def add(self, batch: RecordBatch, rows_max: int) -> bool:
         """Put a batch behind the others; True when another like it would not fit.
 
         rows_max: how many records are enough, whatever they are.
         """
-        if self._trailing_mark is not None:
-            marks = ((0, self._trailing_mark), *batch.marks)
-            batch = batch.with_marks(marks)
-            self._trailing_mark = None
-        if batch.marks and batch.marks[-1][0] >= len(batch):
-            self._trailing_mark = batch.marks[-1][1]
-            inner = tuple(mark for mark in batch.marks if mark[0] < len(batch))
-            batch = batch.with_marks(inner)
+        if self._trailing_watermark is not None:
+            marks = ((0, self._trailing_watermark), *batch.watermarks)
+            batch = batch.with_watermarks(marks)
+            self._trailing_watermark = None
+        if batch.watermarks and batch.watermarks[-1][0] >= len(batch):
+            self._trailing_watermark = batch.watermarks[-1][1]
+            inner = tuple(mark for mark in batch.watermarks if mark[0] < len(batch))
+            batch = batch.with_watermarks(inner)
         self._batches.append(batch)
         size = approximate_bytes(batch)
         self._sizes.append(size)
@@ -90,13 +90,13 @@ class BatchBuffer:
 
     def mark(self, timestamp_ms: int) -> None:
         """A watermark behind everything that waits; it leaves with it."""
-        self._trailing_mark = timestamp_ms
+        self._trailing_watermark = timestamp_ms
 
     def take(self) -> tuple[list[RecordBatch], int | None]:
         """Everything that waits, in as few batches as possible, and the mark behind it."""
-        batches, sizes, mark = self._batches, self._sizes, self._trailing_mark
+        batches, sizes, mark = self._batches, self._sizes, self._trailing_watermark
         self._batches, self._sizes = [], []
-        self._trailing_mark = None
+        self._trailing_watermark = None
         self.rows = self.bytes = 0
         return (batches if len(batches) < 2 else merge(batches, sizes)), mark
 

@@ -23,7 +23,7 @@ SHARE_S_MIN: Final = 0.005
 ROWS_MAX: Final = 1 << 31
 
 
-class Pace:
+class BufferDebloater:
     """What one gate's task takes.
 
     Args:

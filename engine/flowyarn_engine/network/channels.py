@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 from flowyarn.errors import FlowyarnError
 from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.network.batch_buffer import approximate_bytes
-from flowyarn_engine.network.buffer_debloater import Pace
+from flowyarn_engine.network.buffer_debloater import BufferDebloater
 from flowyarn_engine.network.elements import Element
 
 #: A local channel holds at most this many rows: one full batch. Its consumer still finds it in the
@@ -203,7 +203,9 @@ class LocalChannel:
         on_element: called for every element that is queued.
     """
 
-    def __init__(self, bytes_max: int, pace: Pace, on_element: Callable[[], None]) -> None:
+    def __init__(
+        self, bytes_max: int, pace: BufferDebloater, on_element: Callable[[], None]
+    ) -> None:
         self.on_unblocked: Callable[[], None] = ignore
         self.on_released: Callable[[], None] = ignore
         self._bytes_max = bytes_max

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from flowyarn.common.types import Row, packed
 from flowyarn.errors import ClusterError, SerializationError
-from flowyarn.records.batch import KeyNumbers, Marks, RecordBatch
+from flowyarn.records.batch import KeyIds, RecordBatch, Watermarks
 from flowyarn.system.cloudpickle_io import dumps, loads, pickled_plain
 from flowyarn_engine.network.batch_buffer import ROWS_FULL, approximate_bytes
 from flowyarn_engine.network.elements import (
@@ -304,10 +304,10 @@ def _beside(batch: RecordBatch) -> tuple[int, list[Any]]:
     if batch.timestamps is not None:
         flags |= TIMESTAMPS
         parts.append(memoryview(batch.timestamps).cast("B"))
-    if batch.marks:
+    if batch.watermarks:
         flags |= MARKS
-        flat = array("q", [len(batch.marks)])
-        for mark in batch.marks:
+        flat = array("q", [len(batch.watermarks)])
+        for mark in batch.watermarks:
             flat.extend(mark)
         parts.append(flat.tobytes())
     return flags, parts
@@ -390,7 +390,7 @@ class Decoder:
         if flags & NUMBERS:
             import numpy as np
 
-            numbers = KeyNumbers(self._index, np.frombuffer(view, np.int32, count))
+            numbers = KeyIds(self._index, np.frombuffer(view, np.int32, count))
             view = view[4 * (count + count % 2) :]
         if flags & DICTIONARIES:
             from flowyarn_engine.network.dictionaries import DictionaryReader
@@ -422,10 +422,10 @@ def decode_control(kind: int, flags: int, view: memoryview) -> ControlElement:
 
 def _read_beside(
     flags: int, count: int, view: memoryview
-) -> tuple[array[int] | None, Marks, memoryview]:
+) -> tuple[array[int] | None, Watermarks, memoryview]:
     """Timestamps, marks and the rest of a batch's payload."""
     timestamps: array[int] | None = None
-    marks: Marks = ()
+    marks: Watermarks = ()
     if flags & TIMESTAMPS:
         timestamps = array("q", bytes(view[: 8 * count]))
         view = view[8 * count :]

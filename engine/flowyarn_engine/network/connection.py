@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from flowyarn.errors import ClusterError, FlowyarnError
 from flowyarn_engine.network import codec
-from flowyarn_engine.network.buffer_debloater import Pace
+from flowyarn_engine.network.buffer_debloater import BufferDebloater
 from flowyarn_engine.network.channels import Outgoing, ignore
 from flowyarn_engine.network.codec import Decoder, Encoder, Frame
 from flowyarn_engine.network.credit import INITIAL_BYTES, ReceiveCredit, SendCredit
@@ -68,7 +68,7 @@ class RemoteChannel:
         self,
         number: int,
         credit_bytes: int,
-        pace: Pace,
+        pace: BufferDebloater,
         on_element: Callable[[], None],
         on_lost: Callable[[Exception], None],
     ) -> None:

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 
 from flowyarn.records.batch import RecordBatch
-from flowyarn_engine.network.buffer_debloater import Pace
+from flowyarn_engine.network.buffer_debloater import BufferDebloater
 from flowyarn_engine.network.channels import InputChannel, ignore
 from flowyarn_engine.network.elements import Element
 
@@ -36,7 +36,7 @@ class ChannelInputGate:
         #: The number of records polled so far.
         self.records_in = 0
         #: The pace at which the task takes records, as the task reports it.
-        self.pace = Pace(len(self.input_index), by_pace)
+        self.pace = BufferDebloater(len(self.input_index), by_pace)
 
     @property
     def bytes_in(self) -> int:

@@ -30,7 +30,7 @@ from flowyarn.datastream.transformations import (
     key_function,
 )
 from flowyarn.errors import ProgramError, TypeMismatchError
-from flowyarn.records.batch import KeyNumbers, RecordBatch
+from flowyarn.records.batch import KeyIds, RecordBatch
 from flowyarn_engine.keys.validation import usable_of
 
 if TYPE_CHECKING:
@@ -238,7 +238,7 @@ class HashPartitioner:
             targets, numbers = self._of_columns(batch, fields)
             if targets is not None:
                 return split_columns(batch, targets, self._num_channels, numbers)
-        if batch.timestamps is None and not batch.marks:
+        if batch.timestamps is None and not batch.watermarks:
             shares = self._spread(batch)
             if shares is not None:
                 return shares
@@ -308,7 +308,7 @@ class HashPartitioner:
 
     def _of_columns(
         self, batch: RecordBatch, fields: tuple[int | str, ...]
-    ) -> tuple[np.ndarray | None, KeyNumbers | None]:
+    ) -> tuple[np.ndarray | None, KeyIds | None]:
         """Each record's channel, and its key's number if it has one.
 
         Returns:
@@ -363,7 +363,7 @@ def split_rows(batch: RecordBatch, targets: Sequence[int], num_channels: int) ->
 
 
 def split_columns(
-    batch: RecordBatch, targets: np.ndarray, num_channels: int, numbers: KeyNumbers | None = None
+    batch: RecordBatch, targets: np.ndarray, num_channels: int, numbers: KeyIds | None = None
 ) -> Sequence[Share]:
     """The shares of a batch of columns, given each record's channel and its key's number."""
     import numpy as np
@@ -378,7 +378,7 @@ def split_columns(
     small = np.uint16 if num_channels <= 1 << 16 else np.int64
     order = targets.astype(small).argsort(kind="stable")
     ends = counts.cumsum().tolist()
-    marks, ordered = batch.marks, batch.with_marks().take(order)
+    marks, ordered = batch.watermarks, batch.with_watermarks().take(order)
     shares: list[Share] = []
     start = 0
     for channel in used:
@@ -386,7 +386,7 @@ def split_columns(
         share = ordered.take(range(start, end))
         if marks:
             places = order[start:end]
-            share = share.with_marks(
+            share = share.with_watermarks(
                 tuple([(bisect_left(places, place), time_ms) for place, time_ms in marks])
             )
         shares.append((channel, share))

@@ -120,8 +120,8 @@ class ChannelResultPartition:
                 self._waiting.add(group)
         if self._rows_max < ROWS_MAX and self._heard_until_ms is None:
             self._heard_until_ms = self._now_ms() + TOLD_MS
-        if batch.marks and len(shares) < len(self._groups):
-            self._mark_others({group for group, _ in shares}, batch.marks[-1][1])
+        if batch.watermarks and len(shares) < len(self._groups):
+            self._mark_others({group for group, _ in shares}, batch.watermarks[-1][1])
         if self._waiting and self._due_ms is None:
             if self._timeout_ms == 0:
                 self._send_waiting()

@@ -5,7 +5,7 @@ reads from the other, as in every exchange, the one with the lesser id dials: so
 connection for each pair. Everything here runs in the I/O loop but for `listen`, `request` and
 `release`.
 
-Slots of one TaskManager meet on a Unix socket, in a folder that is its owner's alone. So do all
+Slots of one TaskManager meet on a Unix socket, in a directory that is its owner's alone. So do all
 slots of a cluster that is bound to loopback: it has no data ports at all. Between machines it is
 TCP, and TLS where the slot was given certificates.
 """
@@ -328,14 +328,14 @@ class Transport:
 def _short(path: str) -> Iterator[str]:
     """A name of a path, for as long as it is asked for, that fits the address of a Unix socket.
 
-    A socket has to stand in its slot's own folder, however deep that is (YARN's are): a folder
-    elsewhere would outlive a slot that is killed.
+    A socket has to stand in its slot's own directory, however deep that is (YARN's are): a
+    directory elsewhere would outlive a slot that is killed.
     """
     if len(os.fsencode(path)) <= _UNIX_PATH_BYTES_MAX:
         yield path
         return
-    folder, name = os.path.split(path)
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    directory, name = os.path.split(path)
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         yield f"/proc/self/fd/{descriptor}/{name}"
     finally:

@@ -147,15 +147,15 @@ class Chain:
         return self._preparing is not None or self._finishing is not None
 
     @property
-    def singly(self) -> bool:
+    def single_record_mode(self) -> bool:
         """Whether functions get their records one at a time; set by the task."""
-        return self._head.operator.singly
+        return self._head.operator.single_record_mode
 
-    @singly.setter
-    def singly(self, singly: bool) -> None:
-        if singly != self._head.operator.singly:
+    @single_record_mode.setter
+    def single_record_mode(self, singly: bool) -> None:
+        if singly != self._head.operator.single_record_mode:
             for node in self._nodes:
-                node.operator.singly = singly
+                node.operator.single_record_mode = singly
 
     @property
     def records_of_source(self) -> int:

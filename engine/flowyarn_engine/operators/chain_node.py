@@ -45,10 +45,10 @@ class PartitionTarget(Target):
         self._partition = partition
 
     def take(self, batch: RecordBatch) -> None:
-        if not batch.marks:
+        if not batch.watermarks:
             self._partition.emit(batch)
             return
-        for piece in batch.at_marks():
+        for piece in batch.split_at_watermarks():
             if isinstance(piece, int):
                 self._partition.broadcast(Watermark(piece))
             else:
@@ -106,17 +106,17 @@ class ChainOutput:
     def emit(self, batch: RecordBatch) -> None:
         """Send records on the main output."""
         self.emitted += 1
-        if batch.marks:
+        if batch.watermarks:
             if self._side:
                 # Side outputs emit apart from the batch, so watermarks within the batch are sent
                 # apart, too.
-                for piece in batch.at_marks():
+                for piece in batch.split_at_watermarks():
                     if isinstance(piece, int):
                         self.emit_watermark(piece)
                     else:
                         self.emit(piece)
                 return
-            self.watermark = max(self.watermark, batch.marks[-1][1])
+            self.watermark = max(self.watermark, batch.watermarks[-1][1])
         if not self._main:
             # The operator is a sink: its records are counted and go nowhere.
             self.records_out += len(batch)
@@ -136,8 +136,8 @@ class ChainOutput:
         batch: RecordBatch,
     ) -> None:
         if len(batch) == 0:
-            for target in targets if batch.marks else ():
-                target.take_watermark(batch.marks[-1][1])
+            for target in targets if batch.watermarks else ():
+                target.take_watermark(batch.watermarks[-1][1])
             return
         if not targets:
             return
@@ -211,8 +211,8 @@ class ChainNode(Target):
     def take(self, batch: RecordBatch, input_index: int = 0) -> None:
         if self.stuck:
             self.waiting.append((lambda later: self.take(later, input_index), batch))
-        elif batch.marks and not self.operator.handles_marks:
-            for piece in batch.at_marks():
+        elif batch.watermarks and not self.operator.handles_watermarks:
+            for piece in batch.split_at_watermarks():
                 if isinstance(piece, int):
                     self.take_watermark(piece)
                 else:
@@ -231,7 +231,7 @@ class ChainNode(Target):
         operator = self.operator
         if operator.takes_columns:
             return len(batch)
-        if operator.singly and operator.calls_functions:
+        if operator.single_record_mode and operator.calls_functions:
             return 1
         if batch.has_columns and not batch.has_rows:
             # Columns become rows a piece at a time. All at once they would fall out of the
@@ -255,9 +255,9 @@ class ChainNode(Target):
             batch = batch.own_records(self.operator.takes_columns)
         order = self.operator.sorted_input
         if order is not None:
-            if batch.marks:
-                self.take_watermark(batch.marks[-1][1])
-                batch = batch.with_marks()
+            if batch.watermarks:
+                self.take_watermark(batch.watermarks[-1][1])
+                batch = batch.with_watermarks()
             if order.takes(batch, input_index):
                 self.guard(order.add, batch, input_index)
                 return

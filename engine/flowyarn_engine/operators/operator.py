@@ -145,7 +145,7 @@ class OperatorContext(Protocol):
         operator_id: 32 hex digits.
         configuration: the job's effective options, flat strings.
         batch: RuntimeExecutionMode.BATCH: final results only.
-        work_dir: the slot's own folder, removed when it ends; "" where it has none.
+        work_dir: the slot's own directory, removed when it ends; "" where it has none.
     """
 
     task: TaskInfo
@@ -178,7 +178,7 @@ class OperatorContext(Protocol):
         """The local path of a file registered with `env.register_cached_file`."""
         ...
 
-    def put_aside(self, operator: Operator[Any], checkpoint_id: int, error: Exception) -> bool:
+    def dead_letter(self, operator: Operator[Any], checkpoint_id: int, error: Exception) -> bool:
         """Keep the record on which a function has just failed, for somebody to look at.
 
         Args:
@@ -192,7 +192,7 @@ class OperatorContext(Protocol):
         ...
 
     def flush_dead_letters(self) -> None:
-        """Make the records from `put_aside` durable, or raise `OutputError`."""
+        """Make the records from `dead_letter` durable, or raise `OutputError`."""
         ...
 
     def warn(self, text: str) -> None:
@@ -235,7 +235,7 @@ class Operator(ABC, Generic[S]):
     awaits_checkpoint: bool = False
     #: Whether the operator itself splits batches that carry watermark marks; otherwise the chain
     #: does.
-    handles_marks: bool = False
+    handles_watermarks: bool = False
     #: Whether the operator works on columns. Sources in front of it then make large batches of
     #: columns.
     takes_columns: bool = False
@@ -250,7 +250,7 @@ class Operator(ABC, Generic[S]):
     calls_functions: bool = False
     #: Its functions get one record at a time, and what they give is emitted at once: the next call
     #: may take long. Set by the task.
-    singly: bool = False
+    single_record_mode: bool = False
     #: It emits records that it was given, as they are, and nothing else.
     passes_on: bool = False
     #: Closing it completes results that would be lost: it gets its time, also when cancelled.

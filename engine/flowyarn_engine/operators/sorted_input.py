@@ -25,7 +25,7 @@ from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn_engine.keys.groups import encode_key
 from flowyarn_engine.network.batch_buffer import approximate_bytes
 from flowyarn_engine.operators.sorted_runs import Block, SortedRuns
-from flowyarn_engine.state.backends import local_folder
+from flowyarn_engine.state.backends import local_directory
 
 if TYPE_CHECKING:
     from flowyarn_engine.operators.operator import OperatorContext
@@ -96,8 +96,8 @@ class SortedInput:
         inputs = [index for index, reader in enumerate(readers) if reader is not None]
         self._input_index = BOTH if len(inputs) > 1 else inputs[0]
         self._timed = False
-        folder = local_folder(context.configuration, context.work_dir)
-        self.runs = SortedRuns(folder, context.operator_name, both=len(inputs) > 1)
+        directory = local_directory(context.configuration, context.work_dir)
+        self.runs = SortedRuns(directory, context.operator_name, both=len(inputs) > 1)
         self._work: Iterator[Piece | None] | None = None
         self._rows_max = self._piece_rows = 1
         self._begin()
@@ -239,7 +239,7 @@ class SortedInput:
             ended = ends[bisect_right(ends, start) : bisect_right(ends, end)]
             marks = tuple([(at - start, MAX_WATERMARK) for at in ended])
             stamps = array("q", times[start:end]) if self._timed else None
-            batch = RecordBatch(records[start:end], None, stamps, keys[start:end], marks=marks)
+            batch = RecordBatch(records[start:end], None, stamps, keys[start:end], watermarks=marks)
             yield batch, self._input_index
             start = end
 

@@ -55,13 +55,13 @@ class SortedRuns:
     """See the module's text.
 
     Args:
-        folder: for the file; None for the system's.
+        directory: for the file; None for the system's.
         operator_name: whose records they are, for errors.
         both: records are `(input, record)`; of equal time, those of the first input come first.
     """
 
-    def __init__(self, folder: str | None, operator_name: str, both: bool) -> None:
-        self._folder = folder
+    def __init__(self, directory: str | None, operator_name: str, both: bool) -> None:
+        self._directory = directory
         self._operator_name = operator_name
         self._both = both
         self._file: IO[bytes] | None = None
@@ -78,21 +78,21 @@ class SortedRuns:
         """Write the next block of the run.
 
         Raises:
-            OutputError: the folder cannot be written, or is full.
+            OutputError: the directory cannot be written, or is full.
         """
         encoded = encode_rows(RecordBatch(block.rows, None, array("q", block.times), block.keys))
         try:
             if self._file is None:
-                self._file = tempfile.TemporaryFile(prefix="flowyarn-sort-", dir=self._folder)  # noqa: SIM115
+                self._file = tempfile.TemporaryFile(prefix="flowyarn-sort-", dir=self._directory)  # noqa: SIM115
             start = self._file.tell()
             self._file.writelines(encoded.parts)
             self._file.flush()
         except OSError as error:
             raise OutputError(
                 f"the records of operator {self._operator_name!r} could not be kept in "
-                f"{self._folder or tempfile.gettempdir()} while they are sorted",
+                f"{self._directory or tempfile.gettempdir()} while they are sorted",
                 detail=str(error),
-                hint="name a local folder that has room with io.tmp.dirs",
+                hint="name a local directory that has room with io.tmp.dirs",
             ) from error
         self._runs[-1].append(_Place(start, encoded.length, encoded.flags, encoded.records))
 

@@ -22,7 +22,7 @@ class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
     Watermarks from before it mean nothing any more, but for the last one: the end of input.
     """
 
-    handles_marks = True
+    handles_watermarks = True
     only_reads = True
 
     def setup(self, context: OperatorContext, output: Output) -> None:
@@ -50,7 +50,7 @@ class TimestampsAndWatermarksOperator(Operator[TimestampsAndWatermarksSpec]):
         """Assign timestamps; what a punctuated generator emits travels as marks."""
         with self.context.user_code():
             assigned = self._time.assign(batch)
-        if assigned.marks:
+        if assigned.watermarks:
             self.output.emit_status(False)
         self.output.emit(assigned)
         self.output.emit_status(self._time.idle)

@@ -1,7 +1,7 @@
 """What a request must prove: a property of the route that it has matched.
 
-`Door.guarded` puts the check in front of a route's handler, so that nothing can be matched as one
-route and be checked as another. Four kinds of routes, each of which includes those before it:
+`Authorizer.guarded` puts the check in front of a route's handler, so that nothing can be matched as
+one route and be checked as another. Four kinds of routes, each of which includes those before it:
 
 * `READ`: answers whoever reaches a server on loopback, as Flink's tools and browsers expect it;
 * `LOGS`: logs, exceptions and why checkpoints failed: all quote records;
@@ -43,7 +43,7 @@ __all__ = [
     "CONNECTION",
     "REFUSAL",
     "Access",
-    "Door",
+    "Authorizer",
     "Endpoint",
     "may_act",
     "peer_user",
@@ -72,7 +72,7 @@ class Access(enum.IntEnum):
     TOKEN = 4
 
 
-class Door:
+class Authorizer:
     """Checks requests by the access that their route asks for.
 
     Args:
@@ -136,7 +136,7 @@ class Door:
 
 async def may_act(request: Request) -> bool:
     """Whether who sent a request could change a job: the page offers only what can be done."""
-    door: Door = request.scope["state"][_DOOR]
+    door: Authorizer = request.scope["state"][_DOOR]
     return await door.admits(request, Access.OWNER)
 
 

@@ -33,7 +33,7 @@ class ClusterHandlers:
     Args:
         job_manager: on whose loop the server runs.
         configuration: the cluster's options.
-        log_file: this process's log, or None; its neighbours in the folder are shown too.
+        log_file: this process's log, or None; its neighbours in the directory are shown too.
         shut_down: ends the cluster; called when the answer is on its way.
         history: there is no cluster, only archives of jobs.
     """
@@ -51,7 +51,7 @@ class ClusterHandlers:
         self._jobs = job_manager
         self._configuration = configuration
         self._log_file = log_file
-        self._log_folder = str(log_file.parent) if log_file else ""
+        self._log_directory = str(log_file.parent) if log_file else ""
 
     async def config(self, request: Request) -> Response:
         """What a dashboard needs to know first."""
@@ -127,8 +127,8 @@ class ClusterHandlers:
         return {**values, "numJobManagerRestarts": self._jobs.restarts}
 
     async def job_manager_logs(self, _: Request) -> Response:
-        """The files in this process's log folder."""
-        chunk = answer_log_request(pb.LogRequest(list=True), self._log_folder)
+        """The files in this process's log directory."""
+        chunk = answer_log_request(pb.LogRequest(list=True), self._log_directory)
         return JSONResponse(cluster_responses.log_list(chunk))
 
     async def job_manager_named_log(self, request: Request) -> Response:
@@ -147,7 +147,7 @@ class ClusterHandlers:
     async def _own_log(self, request: Request, name: str) -> Response:
         async def read(offset: int, length: int) -> pb.LogChunk:
             wanted = pb.LogRequest(name=name, offset=offset, length=length)
-            return answer_log_request(wanted, self._log_folder)
+            return answer_log_request(wanted, self._log_directory)
 
         missing = f"This file does not exist in JobManager log dir: {name}"
         return await logs.answer(request, read, missing)
@@ -187,7 +187,7 @@ class ClusterHandlers:
         return JSONResponse(cluster_responses.thread_dump(json.loads(chunk.data)))
 
     async def task_manager_logs(self, request: Request) -> Response:
-        """The files in a TaskManager's log folder."""
+        """The files in a TaskManager's log directory."""
         chunk = await self._jobs.connections.log(self._task_manager(request).id)
         return JSONResponse(cluster_responses.log_list(chunk))
 

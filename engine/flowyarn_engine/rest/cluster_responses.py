@@ -45,7 +45,7 @@ def thread_dump(infos: list[dict[str, str]]) -> Json:
 
 
 def log_list(chunk: pb.LogChunk) -> Json:
-    """GET .../logs: the files of a log folder."""
+    """GET .../logs: the files of a log directory."""
     files = zip(chunk.names, chunk.sizes, chunk.mtimes_ms, strict=True)
     return {"logs": [{"name": name, "size": size, "mtime": mtime} for name, size, mtime in files]}
 

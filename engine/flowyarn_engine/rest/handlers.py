@@ -131,7 +131,7 @@ class JobHandlers:
         if archive is None:
             raise ClusterError(
                 f"no function of job {job_id} has failed",
-                detail="or what it was called with is not kept (task.keep-failed-calls)",
+                detail="or what it was called with is not kept (task.failed-calls.capture.enabled)",
             )
         logger.info("failed calls are taken job=%s by=%s", job_id, await taker_of(request))
         return Response(archive, media_type="application/zip")

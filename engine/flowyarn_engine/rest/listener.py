@@ -61,7 +61,7 @@ class RestServer:
         logging.getLogger("uvicorn.error").setLevel(logging.ERROR)
         config = uvicorn.Config(
             app,
-            http=PatientProtocol,
+            http=TimeoutProtocol,
             log_config=None,
             access_log=False,
             lifespan="off",
@@ -102,8 +102,8 @@ class _Server(uvicorn.Server):
         self.servers = cast("list[asyncio.Server]", acceptors)
         self.started = True
 
-    def _protocol(self) -> PatientProtocol:
-        return PatientProtocol(self.config, self.server_state, self.lifespan.state)
+    def _protocol(self) -> TimeoutProtocol:
+        return TimeoutProtocol(self.config, self.server_state, self.lifespan.state)
 
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
@@ -119,7 +119,7 @@ class _Acceptor:
     def __init__(
         self,
         listener: socket.socket,
-        make_protocol: Callable[[], PatientProtocol],
+        make_protocol: Callable[[], TimeoutProtocol],
         tls: ssl.SSLContext | None,
     ) -> None:
         self._listener = listener
@@ -176,7 +176,7 @@ class _Acceptor:
             )
 
 
-class PatientProtocol(H11Protocol):
+class TimeoutProtocol(H11Protocol):
     """A connection, closed when its client takes too long: with a head, a body, or reading."""
 
     _deadline: asyncio.TimerHandle | None = None
@@ -251,7 +251,7 @@ class PatientProtocol(H11Protocol):
         return self.transport.get_write_buffer_size()
 
     def _make_room(self) -> None:
-        others = cast("set[PatientProtocol]", self.connections)
+        others = cast("set[TimeoutProtocol]", self.connections)
         waiting = [
             other
             for other in others

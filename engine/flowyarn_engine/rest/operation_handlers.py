@@ -42,10 +42,10 @@ class OperationHandlers:
         """Take a savepoint; with `cancel-job`, cancel the job then."""
 
         def work(job_id: str, fields: Json) -> Awaitable[Json]:
-            folder = _text(fields, "target-directory")
+            directory = _text(fields, "target-directory")
             if _flag(fields, "cancel-job"):
-                return _location(self._savepoints.stop(job_id, folder, cancel=True))
-            return _location(self._savepoints.take(job_id, folder))
+                return _location(self._savepoints.stop(job_id, directory, cancel=True))
+            return _location(self._savepoints.take(job_id, directory))
 
         return await self._begin(request, work)
 
@@ -53,8 +53,8 @@ class OperationHandlers:
         """End a job with a savepoint; with `drain`, after all windows and timers have fired."""
 
         def work(job_id: str, fields: Json) -> Awaitable[Json]:
-            folder, drain = _text(fields, "targetDirectory"), _flag(fields, "drain")
-            return _location(self._savepoints.stop(job_id, folder, drain=drain))
+            directory, drain = _text(fields, "targetDirectory"), _flag(fields, "drain")
+            return _location(self._savepoints.stop(job_id, directory, drain=drain))
 
         return await self._begin(request, work)
 
@@ -128,8 +128,8 @@ class OperationHandlers:
         return JSONResponse({"request-id": trigger_id}, status_code=202)
 
 
-async def _location(folder: Awaitable[str]) -> Json:
-    return {"location": await folder}
+async def _location(directory: Awaitable[str]) -> Json:
+    return {"location": await directory}
 
 
 async def _nothing(work: Awaitable[None]) -> Json:

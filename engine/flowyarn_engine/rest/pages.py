@@ -25,10 +25,10 @@ class WebPage:
     """
 
     def __init__(self) -> None:
-        folder = resources.files("flowyarn_engine.rest") / "static"
+        directory = resources.files("flowyarn_engine.rest") / "static"
         self._files = {
             path.name: path.read_bytes()
-            for path in folder.iterdir()
+            for path in directory.iterdir()
             if path.name.rpartition(".")[2] in _TYPES
         }
 

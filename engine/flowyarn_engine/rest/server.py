@@ -28,7 +28,7 @@ from flowyarn.config import options
 from flowyarn.errors import FlowyarnError, JobNotFoundError
 from flowyarn.system.addresses import is_loopback
 from flowyarn_engine.jobmanager.job_manager import JobManager
-from flowyarn_engine.rest.access import REFUSAL, Access, Door, Endpoint
+from flowyarn_engine.rest.access import REFUSAL, Access, Authorizer, Endpoint
 from flowyarn_engine.rest.cluster_handlers import ClusterHandlers
 from flowyarn_engine.rest.handlers import JobHandlers
 from flowyarn_engine.rest.operation_handlers import OperationHandlers
@@ -52,7 +52,7 @@ _DIRECT_ONLY = {
 }
 
 
-class Served(NamedTuple):
+class RouteSpec(NamedTuple):
     """A route: what it answers to, by which handler, and who may use it."""
 
     method: str
@@ -78,7 +78,7 @@ register_url_convertor("index", _Index())
 
 def routes(
     jobs: JobHandlers, cluster: ClusterHandlers, operations: OperationHandlers
-) -> list[Served]:
+) -> list[RouteSpec]:
     """Every route that is served, without `/v1`; the first that fits answers."""
     h, c, o = jobs, cluster, operations
     job = "/jobs/{jobid}"
@@ -88,82 +88,82 @@ def routes(
     checkpoint = f"{job}/checkpoints/details/{{checkpointid:index}}"
     manager = "/taskmanagers/{taskmanagerid}"
     served = [
-        Served("GET", "/config", c.config),
-        Served("DELETE", "/cluster", c.shut_down, Access.TOKEN),
-        Served("GET", "/overview", c.overview),
-        Served("GET", "/metrics", c.prometheus),
-        Served("GET", "/datasets", c.datasets),
-        Served("GET", "/jars", c.jars),
-        Served("POST", "/jars/upload", c.refuse_jars, Access.OWNER),
-        Served("POST", "/jars/{jarid}/{verb}", c.refuse_jars, Access.OWNER),
-        Served("GET", "/jobmanager/config", c.job_manager_config, Access.OWNER),
-        Served("GET", "/jobmanager/environment", c.job_manager_environment),
-        Served("GET", "/jobmanager/metrics", c.job_manager_metrics),
-        Served("GET", "/jobmanager/thread-dump", c.job_manager_threads, Access.OWNER),
-        Served("GET", "/jobmanager/log", c.job_manager_log, Access.LOGS),
-        Served("GET", "/jobmanager/stdout", c.job_manager_stdout, Access.LOGS),
-        Served("GET", "/jobmanager/logs", c.job_manager_logs),
-        Served("GET", "/jobmanager/logs/{name}", c.job_manager_named_log, Access.LOGS),
-        Served("GET", "/jobs", h.jobs),
-        Served("POST", "/jobs", h.submit, Access.TOKEN),
-        Served("GET", "/jobs/overview", h.jobs_overview),
-        Served("GET", "/jobs/metrics", h.jobs_metrics),
-        Served("GET", job, h.job),
-        Served("PATCH", job, h.cancel, Access.OWNER),
-        Served("PATCH", f"{job}/clientHeartbeat", h.client_heartbeat, Access.OWNER),
-        Served("PUT", f"{job}/yarn-cancel", h.yarn_cancel, Access.OWNER),
-        Served("GET", f"{job}/status", h.status),
-        Served("GET", f"{job}/plan", h.plan),
-        Served("GET", f"{job}/trends", h.trends),
-        Served("GET", f"{job}/config", h.job_config),
-        Served("GET", f"{job}/execution-result", h.execution_result, Access.LOGS),
-        Served("GET", f"{job}/exceptions", h.exceptions, Access.LOGS),
-        Served("GET", f"{job}/accumulators", h.accumulators),
-        Served("GET", f"{job}/metrics", h.job_metrics),
-        Served("GET", f"{job}/jobmanager/config", c.job_manager_config, Access.OWNER),
-        Served("GET", f"{job}/jobmanager/environment", c.job_manager_environment),
-        Served("GET", f"{job}/checkpoints", h.checkpoints, Access.LOGS),
-        Served("GET", f"{job}/checkpoints/config", h.checkpoints_config),
-        Served("GET", checkpoint, h.checkpoint, Access.LOGS),
-        Served("GET", f"{checkpoint}/subtasks/{{vertexid}}", h.checkpoint_subtasks),
-        Served("GET", f"{job}/checkpoints/{{triggerid}}", o.status, Access.OWNER),
-        Served("POST", f"{job}/checkpoints", o.checkpoint, Access.OWNER),
-        Served("POST", f"{job}/savepoints", o.take, Access.OWNER),
-        Served("GET", f"{job}/savepoints/{{triggerid}}", o.status, Access.OWNER),
-        Served("POST", f"{job}/stop", o.stop, Access.OWNER),
-        Served("PATCH", f"{job}/rescaling", o.rescale, Access.OWNER),
-        Served("GET", f"{job}/rescaling/{{triggerid}}", o.status, Access.OWNER),
-        Served("POST", f"{job}/profiles", o.profile, Access.OWNER),
-        Served("GET", f"{job}/profiles/{{triggerid}}", o.status, Access.OWNER),
-        Served("POST", "/savepoint-disposal", o.dispose, Access.OWNER),
-        Served("GET", "/savepoint-disposal/{triggerid}", o.status, Access.OWNER),
-        Served("POST", f"{job}/coordinators/{{operatorid}}", h.collect, Access.TOKEN),
-        Served("POST", f"{job}/failed-calls", h.take_failed_calls, Access.TOKEN),
-        Served("POST", f"{job}/job-file", h.job_file, Access.TOKEN),
-        Served("GET", vertex, h.vertex),
-        Served("GET", f"{vertex}/accumulators", h.vertex_accumulators),
-        Served("GET", f"{vertex}/subtasktimes", h.subtask_times),
-        Served("GET", f"{vertex}/taskmanagers", h.vertex_task_managers),
-        Served("GET", f"{vertex}/backpressure", h.back_pressure),
-        Served("GET", f"{vertex}/flamegraph", h.flame_graph),
-        Served("GET", f"{vertex}/watermarks", h.watermarks),
-        Served("GET", f"{vertex}/metrics", h.vertex_metrics),
-        Served("GET", f"{vertex}/jm-operator-metrics", h.operator_coordinator_metrics),
-        Served("GET", f"{vertex}/subtasks/metrics", h.subtasks_metrics),
-        Served("GET", f"{vertex}/subtasks/accumulators", h.subtask_accumulators),
-        Served("GET", subtask, h.subtask),
-        Served("GET", f"{subtask}/metrics", h.subtask_metrics),
-        Served("GET", attempt, h.subtask),
-        Served("GET", f"{attempt}/accumulators", h.attempt_accumulators),
-        Served("GET", "/taskmanagers", c.task_managers),
-        Served("GET", "/taskmanagers/metrics", c.task_managers_metrics),
-        Served("GET", manager, c.task_manager),
-        Served("GET", f"{manager}/metrics", c.task_manager_metrics),
-        Served("GET", f"{manager}/thread-dump", c.task_manager_threads, Access.OWNER),
-        Served("GET", f"{manager}/log", c.task_manager_log, Access.LOGS),
-        Served("GET", f"{manager}/stdout", c.task_manager_stdout, Access.LOGS),
-        Served("GET", f"{manager}/logs", c.task_manager_logs),
-        Served("GET", f"{manager}/logs/{{name}}", c.task_manager_named_log, Access.LOGS),
+        RouteSpec("GET", "/config", c.config),
+        RouteSpec("DELETE", "/cluster", c.shut_down, Access.TOKEN),
+        RouteSpec("GET", "/overview", c.overview),
+        RouteSpec("GET", "/metrics", c.prometheus),
+        RouteSpec("GET", "/datasets", c.datasets),
+        RouteSpec("GET", "/jars", c.jars),
+        RouteSpec("POST", "/jars/upload", c.refuse_jars, Access.OWNER),
+        RouteSpec("POST", "/jars/{jarid}/{verb}", c.refuse_jars, Access.OWNER),
+        RouteSpec("GET", "/jobmanager/config", c.job_manager_config, Access.OWNER),
+        RouteSpec("GET", "/jobmanager/environment", c.job_manager_environment),
+        RouteSpec("GET", "/jobmanager/metrics", c.job_manager_metrics),
+        RouteSpec("GET", "/jobmanager/thread-dump", c.job_manager_threads, Access.OWNER),
+        RouteSpec("GET", "/jobmanager/log", c.job_manager_log, Access.LOGS),
+        RouteSpec("GET", "/jobmanager/stdout", c.job_manager_stdout, Access.LOGS),
+        RouteSpec("GET", "/jobmanager/logs", c.job_manager_logs),
+        RouteSpec("GET", "/jobmanager/logs/{name}", c.job_manager_named_log, Access.LOGS),
+        RouteSpec("GET", "/jobs", h.jobs),
+        RouteSpec("POST", "/jobs", h.submit, Access.TOKEN),
+        RouteSpec("GET", "/jobs/overview", h.jobs_overview),
+        RouteSpec("GET", "/jobs/metrics", h.jobs_metrics),
+        RouteSpec("GET", job, h.job),
+        RouteSpec("PATCH", job, h.cancel, Access.OWNER),
+        RouteSpec("PATCH", f"{job}/clientHeartbeat", h.client_heartbeat, Access.OWNER),
+        RouteSpec("PUT", f"{job}/yarn-cancel", h.yarn_cancel, Access.OWNER),
+        RouteSpec("GET", f"{job}/status", h.status),
+        RouteSpec("GET", f"{job}/plan", h.plan),
+        RouteSpec("GET", f"{job}/trends", h.trends),
+        RouteSpec("GET", f"{job}/config", h.job_config),
+        RouteSpec("GET", f"{job}/execution-result", h.execution_result, Access.LOGS),
+        RouteSpec("GET", f"{job}/exceptions", h.exceptions, Access.LOGS),
+        RouteSpec("GET", f"{job}/accumulators", h.accumulators),
+        RouteSpec("GET", f"{job}/metrics", h.job_metrics),
+        RouteSpec("GET", f"{job}/jobmanager/config", c.job_manager_config, Access.OWNER),
+        RouteSpec("GET", f"{job}/jobmanager/environment", c.job_manager_environment),
+        RouteSpec("GET", f"{job}/checkpoints", h.checkpoints, Access.LOGS),
+        RouteSpec("GET", f"{job}/checkpoints/config", h.checkpoints_config),
+        RouteSpec("GET", checkpoint, h.checkpoint, Access.LOGS),
+        RouteSpec("GET", f"{checkpoint}/subtasks/{{vertexid}}", h.checkpoint_subtasks),
+        RouteSpec("GET", f"{job}/checkpoints/{{triggerid}}", o.status, Access.OWNER),
+        RouteSpec("POST", f"{job}/checkpoints", o.checkpoint, Access.OWNER),
+        RouteSpec("POST", f"{job}/savepoints", o.take, Access.OWNER),
+        RouteSpec("GET", f"{job}/savepoints/{{triggerid}}", o.status, Access.OWNER),
+        RouteSpec("POST", f"{job}/stop", o.stop, Access.OWNER),
+        RouteSpec("PATCH", f"{job}/rescaling", o.rescale, Access.OWNER),
+        RouteSpec("GET", f"{job}/rescaling/{{triggerid}}", o.status, Access.OWNER),
+        RouteSpec("POST", f"{job}/profiles", o.profile, Access.OWNER),
+        RouteSpec("GET", f"{job}/profiles/{{triggerid}}", o.status, Access.OWNER),
+        RouteSpec("POST", "/savepoint-disposal", o.dispose, Access.OWNER),
+        RouteSpec("GET", "/savepoint-disposal/{triggerid}", o.status, Access.OWNER),
+        RouteSpec("POST", f"{job}/coordinators/{{operatorid}}", h.collect, Access.TOKEN),
+        RouteSpec("POST", f"{job}/failed-calls", h.take_failed_calls, Access.TOKEN),
+        RouteSpec("POST", f"{job}/job-file", h.job_file, Access.TOKEN),
+        RouteSpec("GET", vertex, h.vertex),
+        RouteSpec("GET", f"{vertex}/accumulators", h.vertex_accumulators),
+        RouteSpec("GET", f"{vertex}/subtasktimes", h.subtask_times),
+        RouteSpec("GET", f"{vertex}/taskmanagers", h.vertex_task_managers),
+        RouteSpec("GET", f"{vertex}/backpressure", h.back_pressure),
+        RouteSpec("GET", f"{vertex}/flamegraph", h.flame_graph),
+        RouteSpec("GET", f"{vertex}/watermarks", h.watermarks),
+        RouteSpec("GET", f"{vertex}/metrics", h.vertex_metrics),
+        RouteSpec("GET", f"{vertex}/jm-operator-metrics", h.operator_coordinator_metrics),
+        RouteSpec("GET", f"{vertex}/subtasks/metrics", h.subtasks_metrics),
+        RouteSpec("GET", f"{vertex}/subtasks/accumulators", h.subtask_accumulators),
+        RouteSpec("GET", subtask, h.subtask),
+        RouteSpec("GET", f"{subtask}/metrics", h.subtask_metrics),
+        RouteSpec("GET", attempt, h.subtask),
+        RouteSpec("GET", f"{attempt}/accumulators", h.attempt_accumulators),
+        RouteSpec("GET", "/taskmanagers", c.task_managers),
+        RouteSpec("GET", "/taskmanagers/metrics", c.task_managers_metrics),
+        RouteSpec("GET", manager, c.task_manager),
+        RouteSpec("GET", f"{manager}/metrics", c.task_manager_metrics),
+        RouteSpec("GET", f"{manager}/thread-dump", c.task_manager_threads, Access.OWNER),
+        RouteSpec("GET", f"{manager}/log", c.task_manager_log, Access.LOGS),
+        RouteSpec("GET", f"{manager}/stdout", c.task_manager_stdout, Access.LOGS),
+        RouteSpec("GET", f"{manager}/logs", c.task_manager_logs),
+        RouteSpec("GET", f"{manager}/logs/{{name}}", c.task_manager_named_log, Access.LOGS),
     ]
     return [
         one._replace(endpoint=h.or_archived(one.endpoint))
@@ -175,7 +175,7 @@ def routes(
 
 def proxied_routes(
     jobs: JobHandlers, cluster: ClusterHandlers, operations: OperationHandlers
-) -> list[Served]:
+) -> list[RouteSpec]:
     """The same behind proxies that know GET and PUT only, with Flink's GETs that change things."""
     job = "/jobs/{jobid}"
     proxied = [
@@ -183,9 +183,9 @@ def proxied_routes(
         for one in routes(jobs, cluster, operations)
         if one.method == "GET" or one.path not in _DIRECT_ONLY
     ]
-    proxied.append(Served("GET", f"{job}/yarn-cancel", jobs.yarn_cancel))
+    proxied.append(RouteSpec("GET", f"{job}/yarn-cancel", jobs.yarn_cancel))
     stop = operations.stop
-    proxied += [Served(method, f"{job}/yarn-stop", stop) for method in ("GET", "PUT")]
+    proxied += [RouteSpec(method, f"{job}/yarn-stop", stop) for method in ("GET", "PUT")]
     return proxied
 
 
@@ -229,7 +229,7 @@ def create_app(
 
 
 def guarded_application(
-    served: Sequence[Served],
+    served: Sequence[RouteSpec],
     configuration: Configuration,
     *,
     token: str | None,
@@ -251,7 +251,7 @@ def guarded_application(
     """
     bind_address = configuration.get(options.REST_BIND_ADDRESS)
     guard = Middleware(Guard, bind_address=bind_address, names=_own_names(configuration))
-    door = Door(
+    door = Authorizer(
         token,
         for_all=not is_loopback(bind_address) if token_for_all is None else token_for_all,
         view_logs=configuration.get(options.REST_VIEW_LOGS),
@@ -282,18 +282,18 @@ def create_proxied_app(
     jobs = JobHandlers(job_manager, configuration)
     cluster = ClusterHandlers(job_manager, configuration, log_file, shut_down)
     served = proxied_routes(jobs, cluster, OperationHandlers(job_manager))
-    app = _application(served, Door(None, for_all=False), [], ("", "/v1"), WebPage())
+    app = _application(served, Authorizer(None, for_all=False), [], ("", "/v1"), WebPage())
     return SafeHeaders(BehindPrefix(app, prefix=prefix, route=SKEIN_ROUTE))
 
 
-def _is_change_of_job(route: Served) -> bool:
+def _is_change_of_job(route: RouteSpec) -> bool:
     changes = route.method in ("POST", "PATCH") and route.access is Access.OWNER
     return changes and route.path.startswith("/jobs/")
 
 
 def _application(
-    served: Sequence[Served],
-    door: Door,
+    served: Sequence[RouteSpec],
+    door: Authorizer,
     middleware: list[Middleware],
     prefixes: Sequence[str],
     pages: WebPage | None,

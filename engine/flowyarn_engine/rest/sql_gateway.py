@@ -19,7 +19,7 @@ from flowyarn.version import __version__
 from flowyarn_engine.rest.access import Access
 from flowyarn_engine.rest.requests import RestError, fields_of
 from flowyarn_engine.rest.responses import JSONResponse
-from flowyarn_engine.rest.server import Served, guarded_application
+from flowyarn_engine.rest.server import RouteSpec, guarded_application
 
 #: The versions of the API: paths begin with one of them, or with none.
 VERSIONS: Final = ("V1", "V2", "V3")
@@ -113,25 +113,25 @@ def create_gateway_app(
     )
 
 
-def _routes(h: _Handlers) -> list[Served]:
+def _routes(h: _Handlers) -> list[RouteSpec]:
     session = "/sessions/{session}"
     operation = f"{session}/operations/{{operation}}"
     access = Access.TOKEN
     return [
-        Served("GET", "/info", h.info),
-        Served("GET", "/api_versions", h.versions),
-        Served("POST", "/sessions", h.open, access),
-        Served("GET", session, h.properties, access),
-        Served("DELETE", session, h.close, access),
-        Served("POST", f"{session}/heartbeat", h.heartbeat, access),
-        Served("POST", f"{session}/configure-session", h.configure, access),
-        Served("POST", f"{session}/statements", h.execute, access),
-        Served("GET", f"{session}/complete-statement", h.complete, access),
-        Served("POST", f"{session}/complete-statement", h.complete, access),
-        Served("GET", f"{operation}/status", h.status, access),
-        Served("POST", f"{operation}/cancel", h.cancel, access),
-        Served("DELETE", f"{operation}/close", h.close_operation, access),
-        Served("GET", f"{operation}/result/{{number:index}}", h.result, access),
+        RouteSpec("GET", "/info", h.info),
+        RouteSpec("GET", "/api_versions", h.versions),
+        RouteSpec("POST", "/sessions", h.open, access),
+        RouteSpec("GET", session, h.properties, access),
+        RouteSpec("DELETE", session, h.close, access),
+        RouteSpec("POST", f"{session}/heartbeat", h.heartbeat, access),
+        RouteSpec("POST", f"{session}/configure-session", h.configure, access),
+        RouteSpec("POST", f"{session}/statements", h.execute, access),
+        RouteSpec("GET", f"{session}/complete-statement", h.complete, access),
+        RouteSpec("POST", f"{session}/complete-statement", h.complete, access),
+        RouteSpec("GET", f"{operation}/status", h.status, access),
+        RouteSpec("POST", f"{operation}/cancel", h.cancel, access),
+        RouteSpec("DELETE", f"{operation}/close", h.close_operation, access),
+        RouteSpec("GET", f"{operation}/result/{{number:index}}", h.result, access),
     ]
 
 

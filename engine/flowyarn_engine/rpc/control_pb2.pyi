@@ -117,18 +117,18 @@ class ResultPartition(_message.Message):
     def __init__(self, edge: _Optional[int] = ..., num_channels: _Optional[int] = ..., consumer_parallelism: _Optional[int] = ..., consumer_max_parallelism: _Optional[int] = ...) -> None: ...
 
 class Checkpointing(_message.Message):
-    __slots__ = ("folder", "exactly_once", "inline_bytes_max", "incremental", "on_demand")
-    FOLDER_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("directory", "exactly_once", "inline_bytes_max", "incremental", "on_demand")
+    DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     EXACTLY_ONCE_FIELD_NUMBER: _ClassVar[int]
     INLINE_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     INCREMENTAL_FIELD_NUMBER: _ClassVar[int]
     ON_DEMAND_FIELD_NUMBER: _ClassVar[int]
-    folder: str
+    directory: str
     exactly_once: bool
     inline_bytes_max: int
     incremental: bool
     on_demand: bool
-    def __init__(self, folder: _Optional[str] = ..., exactly_once: bool = ..., inline_bytes_max: _Optional[int] = ..., incremental: bool = ..., on_demand: bool = ...) -> None: ...
+    def __init__(self, directory: _Optional[str] = ..., exactly_once: bool = ..., inline_bytes_max: _Optional[int] = ..., incremental: bool = ..., on_demand: bool = ...) -> None: ...
 
 class TaskDeployment(_message.Message):
     __slots__ = ("attempt", "vertex", "edges", "gates", "partitions", "restore", "checkpointing")
@@ -211,7 +211,7 @@ class FailureRecord(_message.Message):
     attempt: ExecutionAttempt
     def __init__(self, failure: _Optional[_Union[Failure, _Mapping]] = ..., at_ms: _Optional[int] = ..., task: _Optional[str] = ..., resource_id: _Optional[str] = ..., host: _Optional[str] = ..., attempt: _Optional[_Union[ExecutionAttempt, _Mapping]] = ...) -> None: ...
 
-class KeptJob(_message.Message):
+class PersistedJob(_message.Message):
     __slots__ = ("graph", "started_ms", "failures", "restart_causes")
     GRAPH_FIELD_NUMBER: _ClassVar[int]
     STARTED_MS_FIELD_NUMBER: _ClassVar[int]
@@ -749,7 +749,7 @@ class SlotFailed(_message.Message):
     def __init__(self, reason: _Optional[_Union[Failure, _Mapping]] = ...) -> None: ...
 
 class ToSlot(_message.Message):
-    __slots__ = ("start", "deploy_tasks", "cancel_tasks", "trigger_checkpoint", "notify_checkpoint", "operator_event", "shutdown", "start_coordinators", "subtask_ready", "subtask_failed", "cut_coordinators", "commit", "close_tasks", "end_sources", "slot_addresses", "for_host", "go_on", "profile")
+    __slots__ = ("start", "deploy_tasks", "cancel_tasks", "trigger_checkpoint", "notify_checkpoint", "operator_event", "shutdown", "start_coordinators", "subtask_ready", "subtask_failed", "snapshot_coordinators", "commit", "close_tasks", "end_sources", "slot_addresses", "for_host", "go_on", "profile")
     START_FIELD_NUMBER: _ClassVar[int]
     DEPLOY_TASKS_FIELD_NUMBER: _ClassVar[int]
     CANCEL_TASKS_FIELD_NUMBER: _ClassVar[int]
@@ -760,7 +760,7 @@ class ToSlot(_message.Message):
     START_COORDINATORS_FIELD_NUMBER: _ClassVar[int]
     SUBTASK_READY_FIELD_NUMBER: _ClassVar[int]
     SUBTASK_FAILED_FIELD_NUMBER: _ClassVar[int]
-    CUT_COORDINATORS_FIELD_NUMBER: _ClassVar[int]
+    SNAPSHOT_COORDINATORS_FIELD_NUMBER: _ClassVar[int]
     COMMIT_FIELD_NUMBER: _ClassVar[int]
     CLOSE_TASKS_FIELD_NUMBER: _ClassVar[int]
     END_SOURCES_FIELD_NUMBER: _ClassVar[int]
@@ -778,7 +778,7 @@ class ToSlot(_message.Message):
     start_coordinators: StartCoordinators
     subtask_ready: SubtaskReady
     subtask_failed: SubtaskFailed
-    cut_coordinators: CutCoordinators
+    snapshot_coordinators: SnapshotCoordinators
     commit: Commit
     close_tasks: CloseTasks
     end_sources: EndSources
@@ -786,7 +786,7 @@ class ToSlot(_message.Message):
     for_host: ForHost
     go_on: GoOn
     profile: Profile
-    def __init__(self, start: _Optional[_Union[StartSlot, _Mapping]] = ..., deploy_tasks: _Optional[_Union[DeployTasks, _Mapping]] = ..., cancel_tasks: _Optional[_Union[CancelTasks, _Mapping]] = ..., trigger_checkpoint: _Optional[_Union[TriggerCheckpoint, _Mapping]] = ..., notify_checkpoint: _Optional[_Union[NotifyCheckpoint, _Mapping]] = ..., operator_event: _Optional[_Union[OperatorEvent, _Mapping]] = ..., shutdown: _Optional[_Union[Shutdown, _Mapping]] = ..., start_coordinators: _Optional[_Union[StartCoordinators, _Mapping]] = ..., subtask_ready: _Optional[_Union[SubtaskReady, _Mapping]] = ..., subtask_failed: _Optional[_Union[SubtaskFailed, _Mapping]] = ..., cut_coordinators: _Optional[_Union[CutCoordinators, _Mapping]] = ..., commit: _Optional[_Union[Commit, _Mapping]] = ..., close_tasks: _Optional[_Union[CloseTasks, _Mapping]] = ..., end_sources: _Optional[_Union[EndSources, _Mapping]] = ..., slot_addresses: _Optional[_Union[SlotAddresses, _Mapping]] = ..., for_host: _Optional[_Union[ForHost, _Mapping]] = ..., go_on: _Optional[_Union[GoOn, _Mapping]] = ..., profile: _Optional[_Union[Profile, _Mapping]] = ...) -> None: ...
+    def __init__(self, start: _Optional[_Union[StartSlot, _Mapping]] = ..., deploy_tasks: _Optional[_Union[DeployTasks, _Mapping]] = ..., cancel_tasks: _Optional[_Union[CancelTasks, _Mapping]] = ..., trigger_checkpoint: _Optional[_Union[TriggerCheckpoint, _Mapping]] = ..., notify_checkpoint: _Optional[_Union[NotifyCheckpoint, _Mapping]] = ..., operator_event: _Optional[_Union[OperatorEvent, _Mapping]] = ..., shutdown: _Optional[_Union[Shutdown, _Mapping]] = ..., start_coordinators: _Optional[_Union[StartCoordinators, _Mapping]] = ..., subtask_ready: _Optional[_Union[SubtaskReady, _Mapping]] = ..., subtask_failed: _Optional[_Union[SubtaskFailed, _Mapping]] = ..., snapshot_coordinators: _Optional[_Union[SnapshotCoordinators, _Mapping]] = ..., commit: _Optional[_Union[Commit, _Mapping]] = ..., close_tasks: _Optional[_Union[CloseTasks, _Mapping]] = ..., end_sources: _Optional[_Union[EndSources, _Mapping]] = ..., slot_addresses: _Optional[_Union[SlotAddresses, _Mapping]] = ..., for_host: _Optional[_Union[ForHost, _Mapping]] = ..., go_on: _Optional[_Union[GoOn, _Mapping]] = ..., profile: _Optional[_Union[Profile, _Mapping]] = ...) -> None: ...
 
 class ForHost(_message.Message):
     __slots__ = ("host", "message")
@@ -834,7 +834,7 @@ class CoordinatorSpec(_message.Message):
     committables: _containers.RepeatedScalarFieldContainer[bytes]
     def __init__(self, operator_id: _Optional[str] = ..., name: _Optional[str] = ..., blob: _Optional[str] = ..., parallelism: _Optional[int] = ..., restore: _Optional[bytes] = ..., committables: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
-class CutCoordinators(_message.Message):
+class SnapshotCoordinators(_message.Message):
     __slots__ = ("checkpoint_id", "operator_ids")
     CHECKPOINT_ID_FIELD_NUMBER: _ClassVar[int]
     OPERATOR_IDS_FIELD_NUMBER: _ClassVar[int]
@@ -923,18 +923,18 @@ class FromSlot(_message.Message):
     def __init__(self, ready: _Optional[_Union[SlotReady, _Mapping]] = ..., failed: _Optional[_Union[SlotFailed, _Mapping]] = ..., task_state: _Optional[_Union[TaskState, _Mapping]] = ..., operator_event: _Optional[_Union[OperatorEvent, _Mapping]] = ..., metrics: _Optional[_Union[SlotMetrics, _Mapping]] = ..., checkpoint_acknowledged: _Optional[_Union[CheckpointAcknowledged, _Mapping]] = ..., checkpoint_declined: _Optional[_Union[CheckpointDeclined, _Mapping]] = ..., coordinator_failed: _Optional[_Union[CoordinatorFailed, _Mapping]] = ..., coordinators_ready: _Optional[_Union[CoordinatorsReady, _Mapping]] = ..., coordinator_snapshot: _Optional[_Union[CoordinatorSnapshot, _Mapping]] = ..., committed: _Optional[_Union[Committed, _Mapping]] = ..., log_record: _Optional[bytes] = ..., data_ended: _Optional[_Union[DataEnded, _Mapping]] = ..., from_host: _Optional[_Union[FromHost, _Mapping]] = ..., stood_still: _Optional[_Union[StoodStill, _Mapping]] = ..., profiled: _Optional[_Union[Profiled, _Mapping]] = ..., failed_call: _Optional[_Union[FailedCall, _Mapping]] = ..., blocked: _Optional[_Union[Blocked, _Mapping]] = ...) -> None: ...
 
 class FailedCall(_message.Message):
-    __slots__ = ("text", "put_aside", "operator_id", "subtask_index", "number")
+    __slots__ = ("text", "dead_letter", "operator_id", "subtask_index", "number")
     TEXT_FIELD_NUMBER: _ClassVar[int]
-    PUT_ASIDE_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTER_FIELD_NUMBER: _ClassVar[int]
     OPERATOR_ID_FIELD_NUMBER: _ClassVar[int]
     SUBTASK_INDEX_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     text: str
-    put_aside: bool
+    dead_letter: bool
     operator_id: str
     subtask_index: int
     number: int
-    def __init__(self, text: _Optional[str] = ..., put_aside: bool = ..., operator_id: _Optional[str] = ..., subtask_index: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
+    def __init__(self, text: _Optional[str] = ..., dead_letter: bool = ..., operator_id: _Optional[str] = ..., subtask_index: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
 
 class StoodStill(_message.Message):
     __slots__ = ("allocation_id",)

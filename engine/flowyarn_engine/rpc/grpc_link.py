@@ -6,7 +6,7 @@ Nothing is processed before both ends have proved that they know the cluster's s
     server -> Hello(versions, nonce s, proof "server" over c, s)    or Refused(reason)
     client -> Hello(proof "client" over s, c)
 
-On one machine this goes over a Unix socket in a folder of the owner's. Between machines it goes
+On one machine this goes over a Unix socket in a directory of the owner's. Between machines it goes
 over TLS with certificates of the cluster's own (`certificates.py`), which both ends must show:
 nobody on the way can listen, nor pass on the proofs and speak himself.
 
@@ -37,7 +37,7 @@ from flowyarn_engine.rpc import auth
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.certificates import Certificates
 from flowyarn_engine.rpc.frames import FRAME_BYTES_MAX
-from flowyarn_engine.rpc.link import Acceptor, BlobSource, Mailway, blob_missing
+from flowyarn_engine.rpc.link import Acceptor, BlobSource, MessageQueue, blob_missing
 from flowyarn_engine.rpc.versions import check_compatible, hello
 
 #: How long a peer may take to prove its identity (s).
@@ -262,8 +262,8 @@ class _ServerLink:
         self.peer = peer
         self.closed_reason = ""
         self._epoch = epoch
-        self._inbox: Mailway[pb.ToJobManager] = Mailway()
-        self._outbox: Mailway[pb.ToTaskManager] = Mailway()
+        self._inbox: MessageQueue[pb.ToJobManager] = MessageQueue()
+        self._outbox: MessageQueue[pb.ToTaskManager] = MessageQueue()
 
     def send(self, message: pb.ToTaskManager) -> None:
         message.epoch = self._epoch
@@ -305,8 +305,8 @@ class GrpcJobManagerLink:
         self._call = call
         self._blob_proof = blob_proof
         self._reason = ""
-        self._inbox: Mailway[pb.ToTaskManager] = Mailway()
-        self._outbox: Mailway[pb.ToJobManager] = Mailway()
+        self._inbox: MessageQueue[pb.ToTaskManager] = MessageQueue()
+        self._outbox: MessageQueue[pb.ToJobManager] = MessageQueue()
         self._reader = asyncio.ensure_future(self._read_all())
         self._writer = asyncio.ensure_future(self._write_all())
 

@@ -26,7 +26,7 @@ class Joined(Generic[K], Struct, frozen=True):
     at_ms: int
 
 
-class Heard(Generic[K], Struct, frozen=True):
+class HeartbeatReceived(Generic[K], Struct, frozen=True):
     """A peer sent something."""
 
     peer: K
@@ -46,7 +46,7 @@ class Request(Generic[K], Struct, frozen=True):
     sequence: int
 
 
-class Silent(Generic[K], Struct, frozen=True):
+class HeartbeatTimedOut(Generic[K], Struct, frozen=True):
     """A peer has not been heard of for longer than the timeout; it is no longer watched."""
 
     peer: K
@@ -66,12 +66,14 @@ class HeartbeatMonitor(Generic[K]):
         self._sequence = 0
         self._ticked_ms = 0
 
-    def handle(self, event: Tick | Joined[K] | Heard[K] | Left[K]) -> list[Request[K] | Silent[K]]:
+    def handle(
+        self, event: Tick | Joined[K] | HeartbeatReceived[K] | Left[K]
+    ) -> list[Request[K] | HeartbeatTimedOut[K]]:
         """What follows from an event."""
         match event:
             case Joined():
                 self._heard_ms[event.peer] = event.at_ms
-            case Heard():
+            case HeartbeatReceived():
                 if event.peer in self._heard_ms:
                     self._heard_ms[event.peer] = event.at_ms
             case Left():
@@ -84,18 +86,18 @@ class HeartbeatMonitor(Generic[K]):
         """When a peer was heard of; None for one that is not watched."""
         return self._heard_ms.get(peer)
 
-    def _tick(self, at_ms: int) -> list[Request[K] | Silent[K]]:
+    def _tick(self, at_ms: int) -> list[Request[K] | HeartbeatTimedOut[K]]:
         if at_ms - self._ticked_ms > self._timeout_ms:
             # This process itself stood still (it was suspended, for instance), so messages of its
             # peers are still waiting to be read.
             self._heard_ms = dict.fromkeys(self._heard_ms, at_ms)
         self._ticked_ms = at_ms
         self._sequence += 1
-        commands: list[Request[K] | Silent[K]] = []
+        commands: list[Request[K] | HeartbeatTimedOut[K]] = []
         for peer, heard_ms in list(self._heard_ms.items()):
             if at_ms - heard_ms > self._timeout_ms:
                 del self._heard_ms[peer]
-                commands.append(Silent(peer, at_ms - heard_ms))
+                commands.append(HeartbeatTimedOut(peer, at_ms - heard_ms))
             else:
                 commands.append(Request(peer, self._sequence))
         return commands

@@ -90,7 +90,7 @@ Acceptor = Callable[[TaskManagerLink], Awaitable[None]]
 T = TypeVar("T")
 
 
-class Mailway(Generic[T]):
+class MessageQueue(Generic[T]):
     """One direction of a link: put without waiting, iterate until it ends. One loop, one reader.
 
     Ending discards nothing: the reader gets what was put before.
@@ -129,8 +129,8 @@ class _InProcessPair:
     """Both directions and why they ended."""
 
     def __init__(self) -> None:
-        self.up: Mailway[pb.ToJobManager] = Mailway()
-        self.down: Mailway[pb.ToTaskManager] = Mailway()
+        self.up: MessageQueue[pb.ToJobManager] = MessageQueue()
+        self.down: MessageQueue[pb.ToTaskManager] = MessageQueue()
         self.reason = ""
 
     def end(self, reason: str) -> None:

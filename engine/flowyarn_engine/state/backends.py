@@ -2,7 +2,7 @@
 
 An operator sets `backend.key` before each call of user code that may touch state; the state
 objects that the backend hands out always speak of that key. Everything is called on the
-task's thread, and so is what `cut` returns.
+task's thread, and so is what `snapshot` returns.
 
 A backend knows key groups (state moves between subtasks by them) and nothing of operators.
 """
@@ -236,7 +236,7 @@ class KeyedStateBackend(ABC):
     def new_timer_queue(self) -> TimerQueue:
         """A queue that `timer_queue` does not know."""
 
-    def cut(self, as_files: bool = False) -> Iterator[Piece]:
+    def snapshot(self, as_files: bool = False) -> Iterator[Piece]:
         """Take the state as it is now; what is returned writes it in pieces, as it is iterated.
 
         Args:
@@ -244,9 +244,10 @@ class KeyedStateBackend(ABC):
         """
         now_ms = self._clock.now_ms()
         tables = [
-            (self._info(name, table), table.cut(now_ms)) for name, table in self._tables.items()
+            (self._info(name, table), table.snapshot(now_ms))
+            for name, table in self._tables.items()
         ]
-        queues = [(name, queue.cut()) for name, queue in self._queues.items()]
+        queues = [(name, queue.snapshot()) for name, queue in self._queues.items()]
         return chain(
             (Piece(info, *part) for info, written in tables for part in written),
             (self._timers(name, part) for name, written in queues for part in written),
@@ -283,10 +284,10 @@ class KeyedStateBackend(ABC):
         info = StateInfo(name, namespace=namespace, key_groups=self._key_groups, type=declared)
         return Piece(info, len(entries), data)
 
-    def drop_cut(self) -> None:
+    def abort_snapshot(self) -> None:
         """Nobody wants what is left of the last cut."""
         for table in self._tables.values():
-            table.drop_cut()
+            table.abort_snapshot()
 
     def restore(self, piece: Piece) -> None:
         """Take a piece of state back, before any is asked for: what belongs to this subtask."""
@@ -333,12 +334,12 @@ def usable_again(keys: list[Any], by_namespace: bool) -> list[Any]:
     return list(map(usable, keys))
 
 
-def local_folder(configuration: Mapping[str, str], work_dir: str = "") -> str | None:
-    """Where temporary files go; None for the system's folder.
+def local_directory(configuration: Mapping[str, str], work_dir: str = "") -> str | None:
+    """Where temporary files go; None for the system's directory.
 
     Args:
         configuration: the job's options, or a TaskManager's.
-        work_dir: the slot's work folder, if there is a slot.
+        work_dir: the slot's work directory, if there is a slot.
     """
-    folders = Configuration(configuration).get(options.TMP_DIRS) or ""
-    return work_dir or re.split("[,:]", folders)[0].strip() or None
+    directories = Configuration(configuration).get(options.TMP_DIRS) or ""
+    return work_dir or re.split("[,:]", directories)[0].strip() or None

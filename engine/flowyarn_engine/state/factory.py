@@ -23,7 +23,7 @@ def create_keyed_backend(
         configuration: the job's options.
         max_parallelism: the number of key groups.
         clock: tells the processing time that time-to-live goes by.
-        work_dir: the slot's work folder, or "".
+        work_dir: the slot's work directory, or "".
         key_groups: those of this subtask; all, if not given.
 
     Raises:

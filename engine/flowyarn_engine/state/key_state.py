@@ -15,7 +15,7 @@ from flowyarn.datastream.state import AggregatingState, ListState, MapState, Red
 from flowyarn_engine.state.backends import KeyedStateBackend
 
 
-class StateOfKey(Struct, frozen=True):
+class KeyState(Struct, frozen=True):
     """One state of one key, or of a window of it.
 
     Attributes:
@@ -31,14 +31,14 @@ class StateOfKey(Struct, frozen=True):
     of_window: bool = False
 
 
-def state_of_key(backend: KeyedStateBackend) -> list[StateOfKey]:
+def state_of_key(backend: KeyedStateBackend) -> list[KeyState]:
     """The state of the backend's current key that is not empty."""
     found = []
     for (name, _, cursor), (state, _) in backend._states.items():
         value = _read(state)
         if value is not None:
             content = backend._tables[name].kind
-            found.append(StateOfKey(name, content, value, cursor != id(None)))
+            found.append(KeyState(name, content, value, cursor != id(None)))
     return found
 
 
@@ -53,7 +53,7 @@ def _read(state: Any) -> Any:
 
 
 def put_state(
-    backend: KeyedStateBackend, key: Any, window: Any, states: Iterable[StateOfKey]
+    backend: KeyedStateBackend, key: Any, window: Any, states: Iterable[KeyState]
 ) -> None:
     """Give a key this state, before the functions that use it are opened."""
     for state in states:

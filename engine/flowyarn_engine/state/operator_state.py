@@ -192,7 +192,7 @@ class OperatorStateBackend(OperatorStateStore):
         """Whether nothing was ever asked for."""
         return not (self._broadcast or self._lists or self._unions)
 
-    def cut(self, with_broadcast: bool = True) -> Iterator[Piece]:
+    def snapshot(self, with_broadcast: bool = True) -> Iterator[Piece]:
         """Take the state as it is now: lists are written at once, they are short.
 
         Args:
@@ -207,16 +207,16 @@ class OperatorStateBackend(OperatorStateStore):
             ),
         ]
         broadcast = [
-            (StateInfo(name, "broadcast", type=state.table.type), state.table.cut(0))
+            (StateInfo(name, "broadcast", type=state.table.type), state.table.snapshot(0))
             for name, state in self._broadcast.items()
             if with_broadcast
         ]
         return chain(pieces, (Piece(info, *part) for info, parts in broadcast for part in parts))
 
-    def drop_cut(self) -> None:
+    def abort_snapshot(self) -> None:
         """Nobody wants what is left of the last cut."""
         for state in self._broadcast.values():
-            state.table.drop_cut()
+            state.table.abort_snapshot()
 
     def restore(self, piece: Piece) -> None:
         """Take back a piece that fell to this subtask."""

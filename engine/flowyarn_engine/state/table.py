@@ -119,14 +119,14 @@ class StateTable(ABC):
         """Every key that has a value, some at a time."""
 
     @abstractmethod
-    def cut(self, now_ms: int) -> Iterator[Part]:
+    def snapshot(self, now_ms: int) -> Iterator[Part]:
         """Take the entries as they are now, but for what is expired at `now_ms`.
 
         What is returned pickles them as it is iterated, on the thread that uses the table. Another
         cut ends it.
         """
 
-    def drop_cut(self) -> None:  # noqa: B027
+    def abort_snapshot(self) -> None:  # noqa: B027
         """Nobody wants the rest of the last cut."""
 
     def part(self, entries: Iterable[tuple[Any, Any]], now_ms: int) -> Part:
@@ -224,13 +224,13 @@ class MemoryTable(StateTable):
         """The keys, some at a time."""
         return iter_chunks(self.keys(), size)
 
-    def cut(self, now_ms: int) -> Iterator[Part]:
+    def snapshot(self, now_ms: int) -> Iterator[Part]:
         """Take the entries as they are now."""
-        self.drop_cut()
+        self.abort_snapshot()
         self.cutting = _Cut(self, now_ms)
         return self.cutting.parts()
 
-    def drop_cut(self) -> None:
+    def abort_snapshot(self) -> None:
         """Nobody wants the rest of the last cut."""
         if self.cutting is not None:
             self.cutting.dropped = True

@@ -179,7 +179,7 @@ class TimerQueue:
         own = dict.fromkeys((timer[0], timer[2]) for timer in every if timer[1] == key)
         return sorted(own, key=_TIME)
 
-    def cut(self) -> Iterator[Part]:
+    def snapshot(self) -> Iterator[Part]:
         """Take the timers as they are now; what is returned writes them in pieces.
 
         Those of equal time are in the order of their registration.

@@ -1,4 +1,4 @@
-"""A TaskManager's copies of the blobs of its jobs: one folder a job, one file a blob."""
+"""A TaskManager's copies of the blobs of its jobs: one directory a job, one file a blob."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class BlobCache:
     """Fetches each blob once and forgets a job's when its last slot is gone.
 
     Args:
-        root: a folder of this cache's own; made when first needed.
+        root: a directory of this cache's own; made when first needed.
     """
 
     def __init__(self, root: Path) -> None:
@@ -27,7 +27,7 @@ class BlobCache:
         return self._root / job_id
 
     async def acquire(self, job_id: str, digests: Iterable[str], fetch: Fetch) -> Path:
-        """Have all blobs of a job, for one more slot; the folder.
+        """Have all blobs of a job, for one more slot; the directory.
 
         Raises:
             FlowyarnError: one cannot be fetched; then nothing was acquired.
@@ -52,7 +52,7 @@ class BlobCache:
             shutil.rmtree(self.directory(job_id), ignore_errors=True)
 
     async def _fetch(self, job_id: str, digests: Iterable[str], fetch: Fetch) -> None:
-        folder = self.directory(job_id)
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        directory = self.directory(job_id)
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for digest in digests:
-            (folder / digest).write_bytes(await fetch(digest))
+            (directory / digest).write_bytes(await fetch(digest))

@@ -12,7 +12,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ConfigurationError
 from flowyarn.system.user import is_open_to_all
-from flowyarn_engine.state.backends import local_folder
+from flowyarn_engine.state.backends import local_directory
 
 
 class TaskManagerSettings(Struct, frozen=True):
@@ -24,7 +24,7 @@ class TaskManagerSettings(Struct, frozen=True):
         registration_backoff_s, registration_backoff_max_s: between two tries to register.
         memory_bytes: what this process and all slots may occupy together; None: what there is.
         data_ports: taskmanager.data.port.
-        tmp_dir: where blobs and slots' folders are; None: the system's temporary folder.
+        tmp_dir: where blobs and slots' directories are; None: the system's temporary directory.
     """
 
     cancellation_grace_s: float = 0.5
@@ -45,7 +45,7 @@ class TaskManagerSettings(Struct, frozen=True):
             ).to_seconds(),
             memory_bytes=configuration.get(options.TASKMANAGER_MEMORY),
             data_ports=tuple(configuration.get(options.TASKMANAGER_DATA_PORT)),
-            tmp_dir=local_folder(configuration.to_dict()),
+            tmp_dir=local_directory(configuration.to_dict()),
         )
 
     def ports_of_slot(self, index: int) -> tuple[int, ...]:
@@ -54,7 +54,7 @@ class TaskManagerSettings(Struct, frozen=True):
         return self.data_ports if others or not first else (first + index,)
 
     def make_tmp_dir(self, *, is_alone: bool = False) -> None:
-        """Make the configured folder for temporary files, if it is not there yet.
+        """Make the configured directory for temporary files, if it is not there yet.
 
         Args:
             is_alone: no other user's processes see this one's files, as in a pod, whose volumes
@@ -75,7 +75,7 @@ class TaskManagerSettings(Struct, frozen=True):
             raise ConfigurationError(
                 f"temporary files cannot be written to {self.tmp_dir}",
                 detail=error.strerror,
-                hint="name another folder: io.tmp.dirs",
+                hint="name another directory: io.tmp.dirs",
             ) from error
         if is_open:
             raise ConfigurationError(

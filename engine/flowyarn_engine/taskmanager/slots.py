@@ -53,7 +53,7 @@ class ReleaseAll(Struct, frozen=True):
     reason: str
 
 
-class ProcessSaid(Struct, frozen=True):
+class ProcessMessage(Struct, frozen=True):
     """A slot's process sent a message."""
 
     allocation_id: str
@@ -75,7 +75,7 @@ class TimerFired(Struct, frozen=True):
     at_ms: int
 
 
-Event = Connected | Received | ReleaseAll | ProcessSaid | ProcessEnded | TimerFired
+Event = Connected | Received | ReleaseAll | ProcessMessage | ProcessEnded | TimerFired
 
 # ----------------------------------------------------------------------------------- commands
 
@@ -194,7 +194,7 @@ class TaskSlotTable:
                 self._releasing = True
                 for slot in self.slots.values():
                     self._release(slot, event.reason)
-            case ProcessSaid():
+            case ProcessMessage():
                 self._said(self.slots[event.allocation_id], event.message, event.at_ms)
             case ProcessEnded():
                 self._ended(self.slots.pop(event.allocation_id), event.how)

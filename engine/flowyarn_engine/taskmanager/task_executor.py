@@ -85,7 +85,7 @@ class TaskExecutor:
         self._timers = Timers(lambda key: self._post(slots.TimerFired(key, _now_ms())))
         #: The last measurement of the slots' memory; None where it has no limit.
         self._memory: SlotsMemory | None = None
-        self._folder: Path | None = None
+        self._directory: Path | None = None
         self._blobs: BlobCache | None = None
         self._background: set[asyncio.Future[None]] = set()
         self._released = asyncio.Event()
@@ -154,8 +154,8 @@ class TaskExecutor:
         for task in list(self._background):
             task.cancel()
         await self._launcher.close()
-        if self._folder is not None:
-            shutil.rmtree(self._folder, ignore_errors=True)
+        if self._directory is not None:
+            shutil.rmtree(self._directory, ignore_errors=True)
 
     async def _release_all(self, reason: str) -> None:
         self._released.clear()
@@ -257,7 +257,7 @@ class TaskExecutor:
             reason = failure(type(error).__name__, str(error))
             if isinstance(error, OSError):
                 reason.message = f"a slot cannot be made: {error.strerror}"
-                reason.detail = f"on {self.info.resource_id}, with its files in {self._folder}"
+                reason.detail = f"on {self.info.resource_id}, with its files in {self._directory}"
             del self._waiting[allocation_id]
             self._said(allocation_id, pb.FromSlot(failed=pb.SlotFailed(reason=reason)))
             ended("it was not started")
@@ -267,18 +267,18 @@ class TaskExecutor:
             self._carry_out(waiting)
 
     async def _give_files(self, start: pb.StartSlot, name: str, cleanup: ExitStack) -> None:
-        """Let a slot have its job's blobs, and a folder to work in, until it ends."""
+        """Let a slot have its job's blobs, and a directory to work in, until it ends."""
         if self._blobs is None:
-            self._folder = Path(tempfile.mkdtemp(prefix="flowyarn-", dir=self._settings.tmp_dir))
-            self._launcher.remove_at_end(self._folder)
-            self._blobs = BlobCache(self._folder / "blobs")
-        assert self._link is not None and self._folder is not None
+            self._directory = Path(tempfile.mkdtemp(prefix="flowyarn-", dir=self._settings.tmp_dir))
+            self._launcher.remove_at_end(self._directory)
+            self._blobs = BlobCache(self._directory / "blobs")
+        assert self._link is not None and self._directory is not None
         job = start.job
         blobs = await self._blobs.acquire(job.job_id, job.blobs, self._link.fetch_blob)
         cleanup.callback(self._blobs.release, job.job_id)
-        # The folder has a short name, since the path of a Unix socket in it may have at most 107
+        # The directory has a short name, since the path of a Unix socket in it may have at most 107
         # bytes.
-        work_dir = self._folder / name
+        work_dir = self._directory / name
         work_dir.mkdir(mode=0o700)
         cleanup.callback(shutil.rmtree, work_dir, ignore_errors=True)
         start.blob_dir, start.work_dir = str(blobs), str(work_dir)
@@ -286,7 +286,7 @@ class TaskExecutor:
     def _said(self, allocation_id: str, message: pb.FromSlot) -> None:
         if message.HasField("metrics"):
             self._add_memory(allocation_id, message.metrics.tasks)
-        self._post(slots.ProcessSaid(allocation_id, message, _now_ms()))
+        self._post(slots.ProcessMessage(allocation_id, message, _now_ms()))
 
     def _ended(self, allocation_id: str, cleanup: ExitStack, how: str) -> None:
         handle = self._handles.pop(allocation_id, None)

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 from urllib.parse import quote, urlsplit
 
-from flowyarn.client.logs.source import JOB_MANAGER, TASK_MANAGER, LogFile, LogProcess, Look
+from flowyarn.client.logs.source import JOB_MANAGER, TASK_MANAGER, LogFile, LogListing, LogProcess
 from flowyarn.client.rest_client import RestClient
 from flowyarn.errors import ClusterError, ClusterUnreachableError
 
@@ -40,7 +40,7 @@ class RestLogs:
         self._wanted = wanted
         self._answered_at: float | None = None
 
-    def look(self) -> Look:
+    def look(self) -> LogListing:
         """See LogSource.
 
         Raises:
@@ -52,9 +52,9 @@ class RestLogs:
             if self._answered_at is None:
                 raise
             if time.monotonic() - self._answered_at < SILENCE_S:
-                return Look((), ended=False)
+                return LogListing((), ended=False)
             self._report(f"{error.message}: its cluster is over, or cannot be reached from here")
-            return Look((), ended=True)
+            return LogListing((), ended=True)
         self._answered_at = time.monotonic()
         host = urlsplit(self._client.url).hostname or ""
         processes = {"/jobmanager": LogProcess(JOB_MANAGER, JOB_MANAGER, host, "jm")}
@@ -70,7 +70,7 @@ class RestLogs:
             if self._wanted(process)
             for file in self._files(path, process)
         ]
-        return Look(files, ended=False)
+        return LogListing(files, ended=False)
 
     def _files(self, path: str, process: LogProcess) -> Iterator[LogFile]:
         for part, suffix in _FILES:

@@ -49,7 +49,7 @@ class LogFile:
 
 
 @dataclass(frozen=True)
-class Look:
+class LogListing:
     """What there was when somebody looked.
 
     Attributes:
@@ -65,7 +65,7 @@ class Look:
 class LogSource(Protocol):
     """Finds the log files of a cluster."""
 
-    def look(self) -> Look:
+    def look(self) -> LogListing:
         """The files that there are now.
 
         Called again and again while somebody follows. A file that was there before may be missing

@@ -18,7 +18,7 @@ from fnmatch import fnmatchcase
 from typing import BinaryIO, Final
 
 from flowyarn.client.logs.lines import LogLine, cut, text_of, time_of
-from flowyarn.client.logs.source import LogFile, LogSource, Look
+from flowyarn.client.logs.source import LogFile, LogListing, LogSource
 from flowyarn.errors import ClusterError
 
 #: The time between two looks at the logs while following them (s).
@@ -46,7 +46,7 @@ Report = Callable[[str], None]
 
 
 @dataclass(frozen=True, kw_only=True)
-class Choice:
+class LogFilter:
     """Which lines are wanted.
 
     Attributes:
@@ -77,8 +77,8 @@ class Choice:
         return all(any(one.search(line.text) for line in message) for one in self.grep)
 
 
-#: Files that YARN leaves in a container's log folder about its start. They are shown only if they
-#: are asked for by name.
+#: Files that YARN leaves in a container's log directory about its start. They are shown only if
+#: they are asked for by name.
 _OF_YARN = frozenset(
     ("launch_container.sh", "directory.info", "prelaunch.err", "prelaunch.out")
     + ("container-localizer-syslog",)
@@ -132,7 +132,7 @@ class LogView:
     """
 
     def __init__(
-        self, source: LogSource, choice: Choice, report: Report, pause: Callable[[float], None]
+        self, source: LogSource, choice: LogFilter, report: Report, pause: Callable[[float], None]
     ) -> None:
         self._source = source
         self._choice = choice
@@ -195,13 +195,13 @@ class LogView:
             self._pause(POLL_S)
             yield from self._news(look)
 
-    def _first(self, look: Look) -> Iterator[LogLine]:
+    def _first(self, look: LogListing) -> Iterator[LogLine]:
         chosen = self._news(look, first=True)
         if self._choice.last is None:
             return chosen
         return iter(deque(chosen, maxlen=self._choice.last))
 
-    def _news(self, look: Look, *, first: bool = False) -> Iterator[LogLine]:
+    def _news(self, look: LogListing, *, first: bool = False) -> Iterator[LogLine]:
         """What is wanted of what was added to the files since the look before, merged by time."""
         streams = []
         # Rotated files come last: only their successor, once it was read, tells which of the known

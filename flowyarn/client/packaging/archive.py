@@ -44,7 +44,7 @@ class Member:
 
 
 @dataclass(frozen=True)
-class Written:
+class ArchiveResult:
     """What became of an archive.
 
     Attributes:
@@ -65,7 +65,7 @@ def write_archive(
     path: Path,
     progress: Callable[[int], None] = lambda _: None,
     level: int = FASTEST,
-) -> Written:
+) -> ArchiveResult:
     """Write a .tar.gz.
 
     Args:
@@ -92,7 +92,7 @@ def write_archive(
                 files += 1
                 progress(unpacked)
         sink.close()
-    return Written(sink.sha256.hexdigest(), sink.size, unpacked, files)
+    return ArchiveResult(sink.sha256.hexdigest(), sink.size, unpacked, files)
 
 
 class _ParallelGzip(io.RawIOBase):

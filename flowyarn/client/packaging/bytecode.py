@@ -1,4 +1,6 @@
-"""Compiled modules for an environment: localised folders are not written to, so they come along."""
+"""Compiled modules for an environment: localised directories are not written to, so they come
+along.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +20,11 @@ _HEADER_BYTES: Final = 16
 
 def cache_name(module: str) -> str:
     """`a/b.py` as `a/__pycache__/b.cpython-311.pyc`."""
-    folder, _, name = module.rpartition("/")
+    directory, _, name = module.rpartition("/")
     stem = name.removesuffix(".py")
-    return f"{folder}{'/' * bool(folder)}__pycache__/{stem}.{sys.implementation.cache_tag}.pyc"
+    return (
+        f"{directory}{'/' * bool(directory)}__pycache__/{stem}.{sys.implementation.cache_tag}.pyc"
+    )
 
 
 def compiled(source: Path, data: bytes, cache: Path) -> bytes | None:
@@ -29,7 +33,7 @@ def compiled(source: Path, data: bytes, cache: Path) -> bytes | None:
     Args:
         source: where the module is; byte code beside it is used if it is of this source.
         data: the source.
-        cache: a folder for what had to be compiled here.
+        cache: a directory for what had to be compiled here.
 
     Returns:
         None if it cannot be compiled: a template, or another Python's.

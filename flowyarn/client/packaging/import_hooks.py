@@ -22,7 +22,7 @@ _INSTALLED = (
     *{sysconfig.get_path(one) for one in ("stdlib", "platstdlib", "purelib", "platlib")},
     # The standard library is a zip file in environments that were packed for a cluster.
     os.path.dirname(sysconfig.__file__),
-    # The folder of flowyarn's libraries: that of the user's own packages, or of another
+    # The directory of flowyarn's libraries: that of the user's own packages, or of another
     # environment.
     os.path.dirname(os.path.dirname(msgspec.__file__)),
 )

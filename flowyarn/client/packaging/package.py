@@ -1,7 +1,7 @@
 """What travels with a job beside its functions: Python files, archives, requirements, files.
 
 Everything becomes a blob named by its sha256, and the job's `Environment` says what each is for. A
-folder travels as a zip that is the same, byte for byte, for the same contents.
+directory travels as a zip that is the same, byte for byte, for the same contents.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def package_pipeline(
     Args:
         pipeline: of the program. Its requirements may be installed and packed already: then they
             are the URL of `keep_requirements`.
-        embedded: the job runs on this machine, with this process's `sys.path` and folder.
+        embedded: the job runs on this machine, with this process's `sys.path` and directory.
         store: keeps what is large; None: everything travels as blobs.
 
     Raises:
@@ -113,8 +113,8 @@ def package_pipeline(
         # Functions of an embedded job can import whatever the program could, even if `sys.path` has
         # changed since.
         environment.local_paths.extend(dict.fromkeys((*here, *map(str, import_roots()))))
-    if store is None:  # on YARN, tasks stay in their container's folder, where shipped files are
-        # If the working folder was deleted, tasks stay in their own.
+    if store is None:  # on YARN, tasks stay in their container's directory, where shipped files are
+        # If the working directory was deleted, tasks stay in their own.
         with contextlib.suppress(FileNotFoundError):
             environment.working_directory = os.getcwd()
     return package
@@ -162,19 +162,19 @@ def package_cached_files(
             if embedded:
                 one.path = str(path.resolve())
             elif path.is_dir():
-                one.blob = package.add(zip_folder(path))
+                one.blob = package.add(zip_directory(path))
             else:
                 one.blob = package.add(path.read_bytes())
         described.append(one)
     return described
 
 
-def zip_folder(folder: Path, prefix: str = "") -> bytes:
-    """A folder's files as a zip, below `prefix`; byte caches and hidden files are left out."""
-    files = files_below(folder)
+def zip_directory(directory: Path, prefix: str = "") -> bytes:
+    """A directory's files as a zip, below `prefix`; byte caches and hidden files are left out."""
+    files = files_below(directory)
     return _zip(
         _fingerprinted(
-            (str(PurePosixPath(prefix) / path.relative_to(folder).as_posix()), path)
+            (str(PurePosixPath(prefix) / path.relative_to(directory).as_posix()), path)
             for path in files
         )
     )
@@ -206,14 +206,15 @@ def _importable(path: str) -> tuple[str, bytes]:
         return _name_of(path), _read_url(path, what)
     local = _existing(path, what, "-pyfs / add_python_file")
     if local.is_dir():
-        # The folder of a package is imported by its own name; any other folder contains modules.
+        # The directory of a package is imported by its own name; any other directory contains
+        # modules.
         name = local.resolve().name
         prefix = name if (local / "__init__.py").exists() else ""
-        return f"{name}.zip", zip_folder(local, prefix)
+        return f"{name}.zip", zip_directory(local, prefix)
     if local.suffix not in IMPORTABLE_SUFFIXES:
         raise ProgramError(
             f"Python cannot import from {path}",
-            detail=f"it is neither a folder nor one of {', '.join(IMPORTABLE_SUFFIXES)}",
+            detail=f"it is neither a directory nor one of {', '.join(IMPORTABLE_SUFFIXES)}",
             hint="data files and other archives go with -pyarch / add_python_archive",
         )
     return local.name, local.read_bytes()
@@ -224,7 +225,7 @@ def _archive_name(path: str) -> str:
         raise ProgramError(
             f"this archive cannot be unpacked: {path}",
             detail=f"known are {', '.join(ARCHIVE_SUFFIXES)}",
-            hint="pack the folder with `zip -r` or `tar czf`",
+            hint="pack the directory with `zip -r` or `tar czf`",
         )
     return _name_of(path)
 
@@ -268,18 +269,20 @@ def _local_archive(path: str) -> Path:
     local = _existing(path, "the archive", "-pyarch / add_python_archive")
     if local.is_dir():
         raise ProgramError(
-            f"not an archive but a folder: {path}", hint="pack it with `zip -r` or `tar czf`"
+            f"not an archive but a directory: {path}", hint="pack it with `zip -r` or `tar czf`"
         )
     return local
 
 
 def _requirements(path: str, cache: str | None, package: Package) -> str:
-    """`<sha256>:<file name>`, and `:<sha256>` of the zipped cache folder where there is one."""
+    """`<sha256>:<file name>`, and `:<sha256>` of the zipped cache directory where there is one."""
     local = _existing(path, "the requirements file", "-pyreq / set_python_requirements")
     text = f"{package.add(read_requirements(local))}:{local.name}"
     if cache is not None:
-        folder = _existing(cache, "the folder of packages", "-pyreq / set_python_requirements")
-        text += f":{package.add(zip_folder(folder))}"
+        directory = _existing(
+            cache, "the directory of packages", "-pyreq / set_python_requirements"
+        )
+        text += f":{package.add(zip_directory(directory))}"
     return text
 
 
@@ -329,10 +332,10 @@ def _opened(url: str, what: str) -> Iterator[IO[bytes]]:
 
 
 def _search_paths() -> list[str]:
-    """`sys.path` with absolute paths: the working folder may change."""
+    """`sys.path` with absolute paths: the working directory may change."""
     found = []
     for one in sys.path:
-        # Relative paths mean nothing if the working folder was deleted.
+        # Relative paths mean nothing if the working directory was deleted.
         with contextlib.suppress(FileNotFoundError):
             found.append(str(Path(one).absolute()))
     return found

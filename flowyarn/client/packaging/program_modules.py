@@ -17,7 +17,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
-#: Folders of Python itself, and names of the folders that packages are installed in.
+#: Directories of Python itself, and names of the directories that packages are installed in.
 _PYTHON: Final = tuple(
     {Path(sysconfig.get_path(one)).resolve() for one in ("stdlib", "platstdlib")}
     # The standard library is a zip file in environments that were packed for a cluster.
@@ -39,7 +39,7 @@ _MODULE_SUFFIXES: Final = (
 
 
 def import_roots() -> list[Path]:
-    """The folders, and zips, from which the program has imported its own modules."""
+    """The directories, and zips, from which the program has imported its own modules."""
     places = [place for name in _imported() for place in _places(name)]
     return list(dict.fromkeys(place if _is_archive(place) else place.parent for place in places))
 
@@ -47,14 +47,14 @@ def import_roots() -> list[Path]:
 def program_modules(known: Iterable[str] = ()) -> tuple[dict[str, Path], list[Path]]:
     """The modules that the program has imported, and those that its functions will import.
 
-    A package comes whole. A folder without `__init__.py` does not say how far it goes: of it come
-    the modules, and the packages in it.
+    A package comes whole. A directory without `__init__.py` does not say how far it goes: of it
+    come the modules, and the packages in it.
 
     Args:
         known: paths at or below which everything travels already.
 
     Returns:
-        The files, by their paths below a folder of `sys.path`; and the zips to be imported from.
+        The files, by their paths below a directory of `sys.path`; and the zips to be imported from.
     """
     travelling = [Path(one).resolve() for one in known]
     files: dict[str, Path] = {}
@@ -87,7 +87,7 @@ def _imported() -> set[str]:
 
 
 def _places(name: str) -> Iterator[Path]:
-    """Where a module of the program's is: a file, the folders of a package, or a zip."""
+    """Where a module of the program's is: a file, the directories of a package, or a zip."""
     spec = _spec(name)
     # An alias of another module, which is shipped under its own name.
     if spec is None or spec.name != name:
@@ -95,7 +95,9 @@ def _places(name: str) -> Iterator[Path]:
     if archive := getattr(spec.loader, "archive", None):
         places = [archive]
     elif spec.submodule_search_locations is not None:
-        places = [folder for folder in spec.submodule_search_locations if os.path.isdir(folder)]
+        places = [
+            directory for directory in spec.submodule_search_locations if os.path.isdir(directory)
+        ]
     else:
         places = [spec.origin] if spec.has_location and os.path.isfile(spec.origin or "") else []
     for place in places:
@@ -131,22 +133,22 @@ def _is_installed(path: Path) -> bool:
     return any(resolved.is_relative_to(one) for one in _PYTHON)
 
 
-def files_below(folder: Path, *, modules_only: bool = False) -> Iterator[Path]:
-    """The files of a folder, but for byte caches and what is hidden.
+def files_below(directory: Path, *, modules_only: bool = False) -> Iterator[Path]:
+    """The files of a directory, but for byte caches and what is hidden.
 
     Args:
-        folder: where to look.
+        directory: where to look.
         modules_only: outside of packages, only what can be imported.
     """
     packages = set()
-    for root, folders, files in os.walk(folder):
+    for root, directories, files in os.walk(directory):
         if "pyvenv.cfg" in files and modules_only:
-            folders.clear()  # a virtual environment within the project is skipped
+            directories.clear()  # a virtual environment within the project is skipped
             continue
         if "__init__.py" in files or os.path.dirname(root) in packages:
             packages.add(root)
-        folders[:] = sorted(
-            one for one in folders if one != "__pycache__" and not one.startswith(".")
+        directories[:] = sorted(
+            one for one in directories if one != "__pycache__" and not one.startswith(".")
         )
         for name in sorted(files):
             path = Path(root, name)

@@ -2,7 +2,7 @@
 
 `main()` needs them for what it imports, and so do the tasks: on a cluster with a file store they
 get what was installed here, packed; elsewhere their machines install for themselves. A set of
-requirements is installed once, into a folder named by what is in it.
+requirements is installed once, into a directory named by what is in it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from urllib.parse import quote
 from flowyarn.client.packaging.archive import Member, write_archive
 from flowyarn.client.packaging.bytecode import cache_name, compiled
 from flowyarn.errors import ProgramError
-from flowyarn.system.cache_directory import cache_folder
+from flowyarn.system.cache_directory import cache_directory
 from flowyarn.system.pip import CONSTRAINTS_URL, pip_install
 from flowyarn.system.standard_streams import say
 
@@ -40,11 +40,11 @@ _INCLUDES: Final = re.compile(
 def install_requirements(
     file: str, packages: str | None, *, interpreter: str | None = None
 ) -> Path:
-    """The folder from which the requirements can be imported; made if it is not there yet.
+    """The directory from which the requirements can be imported; made if it is not there yet.
 
     Args:
         file: a requirements.txt.
-        packages: a folder of downloaded packages, the only ones used; None for pip's index.
+        packages: a directory of downloaded packages, the only ones used; None for pip's index.
         interpreter: the Python that will import them; None for this one.
 
     Raises:
@@ -56,16 +56,17 @@ def install_requirements(
                 f"-pyreq: {path} does not exist", hint=f"paths are relative to {Path.cwd()}"
             )
     python = interpreter or sys.executable
-    folder = cache_folder("requirements") / _key(Path(file), packages, python)
-    # In a folder with this name modules count as installed packages, not as modules of the program.
-    target = folder / "site-packages"
-    with open(f"{folder}.lock", "w") as lock:
+    directory = cache_directory("requirements") / _key(Path(file), packages, python)
+    # In a directory with this name modules count as installed packages, not as modules of the
+    # program.
+    target = directory / "site-packages"
+    with open(f"{directory}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not target.exists():
-            partial = Path(f"{folder}.partial")
+            partial = Path(f"{directory}.partial")
             shutil.rmtree(partial, ignore_errors=True)
             _pip(python, file, packages, partial)
-            folder.mkdir(exist_ok=True)
+            directory.mkdir(exist_ok=True)
             (partial / "site").rename(target)
             shutil.rmtree(partial, ignore_errors=True)
     return target
@@ -98,20 +99,20 @@ def read_requirements(
     return b"\n".join(lines) + b"\n"
 
 
-def keep_requirements(folder: Path, store: FileStore) -> str:
-    """Have a folder of `install_requirements` in a store, packed; the archive's sha256.
+def keep_requirements(directory: Path, store: FileStore) -> str:
+    """Have a directory of `install_requirements` in a store, packed; the archive's sha256.
 
     Raises:
         ClusterError: it cannot be written there.
     """
-    note = folder.with_name(f"{folder.name}.sha256")
+    note = directory.with_name(f"{directory.name}.sha256")
     sha256 = note.read_text() if note.exists() else ""
     if sha256 and store.has(sha256, PACKED_SUFFIX):
         return sha256
-    byte_code = folder.parent / "byte-code"
+    byte_code = directory.parent / "byte-code"
     byte_code.mkdir(exist_ok=True)
-    members = list(_members(folder, byte_code))
-    with tempfile.NamedTemporaryFile(dir=folder.parent, prefix="packing-") as packed:
+    members = list(_members(directory, byte_code))
+    with tempfile.NamedTemporaryFile(dir=directory.parent, prefix="packing-") as packed:
         written = write_archive(members, Path(packed.name))
         store.keep(written.sha256, PACKED_SUFFIX, Path(packed.name), "the job's requirements")
     partial = note.with_name(f"{note.name}.{os.getpid()}")
@@ -120,12 +121,12 @@ def keep_requirements(folder: Path, store: FileStore) -> str:
     return written.sha256
 
 
-def _members(folder: Path, byte_code: Path) -> Iterator[Member]:
-    for root, folders, files in os.walk(folder):
-        folders[:] = [one for one in folders if one != "__pycache__"]
+def _members(directory: Path, byte_code: Path) -> Iterator[Member]:
+    for root, directories, files in os.walk(directory):
+        directories[:] = [one for one in directories if one != "__pycache__"]
         for file in files:
             path = Path(root, file)
-            name = path.relative_to(folder).as_posix()
+            name = path.relative_to(directory).as_posix()
             yield Member(name, path.read_bytes, os.access(path, os.X_OK))
             if file.endswith(".py"):
                 code = compiled(path, path.read_bytes(), byte_code)
@@ -135,8 +136,8 @@ def _members(folder: Path, byte_code: Path) -> Iterator[Member]:
 
 def _pip(python: str, file: str, packages: str | None, target: Path) -> None:
     say(f"installing what {file} requires (once) ...")
-    folder = Path(packages) if packages is not None else None
-    trouble = pip_install(python, Path(file), folder, target / "site")
+    directory = Path(packages) if packages is not None else None
+    trouble = pip_install(python, Path(file), directory, target / "site")
     if trouble is not None:
         shutil.rmtree(target, ignore_errors=True)
         raise ProgramError(
@@ -144,7 +145,7 @@ def _pip(python: str, file: str, packages: str | None, target: Path) -> None:
             detail=trouble[-4000:],
             hint=f"this Python has no pip: {python} -m ensurepip installs it"
             if "No module named pip" in trouble
-            else "check the names and versions, or give a folder of packages: -pyreq FILE#FOLDER",
+            else "check the names and versions, or give a directory of packages: -pyreq FILE#DIR",
         )
 
 

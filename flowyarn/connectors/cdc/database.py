@@ -103,7 +103,7 @@ class Change(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Mark:
+class SnapshotMarker:
     """What the snapshot of a chunk has seen.
 
     Attributes:
@@ -126,7 +126,7 @@ class CopiedRows(NamedTuple):
     """
 
     rows: Sequence[Values]
-    mark: Mark
+    mark: SnapshotMarker
 
 
 class LogBlock(NamedTuple):
@@ -297,11 +297,11 @@ class Database(ABC):
         """
 
     @abstractmethod
-    def has_seen(self, mark: Mark, commit: Commit) -> bool:
+    def has_seen(self, mark: SnapshotMarker, commit: Commit) -> bool:
         """Whether what a transaction did is in a chunk with this mark. Called for each change."""
 
     @abstractmethod
-    def is_behind(self, mark: Mark, position: Any) -> bool:
+    def is_behind(self, mark: SnapshotMarker, position: Any) -> bool:
         """Whether no transaction from a position on has been seen with this mark."""
 
 

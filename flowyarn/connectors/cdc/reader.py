@@ -20,11 +20,15 @@ from flowyarn.connectors.cdc.database import (
     StartupMode,
 )
 from flowyarn.connectors.cdc.records import RecordMaker
-from flowyarn.connectors.cdc.snapshot_reconciliation import Catching, Piece, Retold
+from flowyarn.connectors.cdc.snapshot_reconciliation import (
+    BackfillState,
+    FinishedSnapshotSplitInfo,
+    ReplayedRange,
+)
 from flowyarn.connectors.cdc.splits import (
     Acknowledged,
+    ChunkProgress,
     ChunkSplit,
-    Copied,
     LogPosition,
     LogSplit,
     PieceSplit,
@@ -57,14 +61,14 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         super().__init__(context)
         self._database = database
         self._records = records
-        self._pieces: dict[tuple[str, Key | None], Piece] = {}
+        self._pieces: dict[tuple[str, Key | None], FinishedSnapshotSplitInfo] = {}
         #: Splits that hold event time back: rows are copied in the order of keys, not of times.
         self._unfinished: list[str] = []
         self._reads_log = False
         self._started = False
         interval = Configuration(context.configuration).get(CHECKPOINT_INTERVAL)
         self._interval_ms = math.inf if interval is None else interval.to_millis()
-        self._confirming = Confirming(confirmation_delay)
+        self._confirming = ConfirmedPosition(confirmation_delay)
         #: Whether the server may forget the job when this reader ends. Without checkpoints a single
         #: reader does everything, and the next attempt starts from the beginning; but there may be
         #: a savepoint.
@@ -105,7 +109,7 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
                 continue
             if isinstance(split, ChunkSplit) and not self._started:
                 # The failed attempt may have emitted rows of the chunk since the checkpoint.
-                retold = split.retold or Retold(None)
+                retold = split.retold or ReplayedRange(None)
                 split = chunk(split.table, split.low, split.high, retold)
             super().add_splits([split])
 
@@ -126,7 +130,9 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
         """Tell the enumerator of a chunk that is copied."""
         if isinstance(split, ChunkSplit):
             assert split.position is not None, "a chunk ended without a mark"
-            piece = Piece(split.table, split.low, split.high, split.position.mark, split.retold)
+            piece = FinishedSnapshotSplitInfo(
+                split.table, split.low, split.high, split.position.mark, split.retold
+            )
             self._pieces[piece.place] = piece
             self._report()
         else:
@@ -162,7 +168,7 @@ class CdcReader(SourceReaderBase[PositionedSplit]):
             self._database.release(None)
 
 
-class Confirming:
+class ConfirmedPosition:
     """Which position of the log nobody will go back behind.
 
     Args:
@@ -203,7 +209,7 @@ class ChunkReader(SplitReader[PositionedSplit]):
         self._rows: Generator[CopiedRows, None, None] = database.read_chunk(
             split.table, split.low, split.high
         )
-        self._position: Copied | None = None
+        self._position: ChunkProgress | None = None
 
     def fetch(self) -> Block:
         copied = next(self._rows, None)
@@ -211,8 +217,8 @@ class ChunkReader(SplitReader[PositionedSplit]):
             return Block(None, self._position, finished=True, whole=True)
         last = self._table.key_of(copied.rows[-1]) if copied.rows else None
         if last is None:
-            return Block(None, Copied(self._high, copied.mark), finished=True, whole=True)
-        self._position = Copied(last, copied.mark)
+            return Block(None, ChunkProgress(self._high, copied.mark), finished=True, whole=True)
+        self._position = ChunkProgress(last, copied.mark)
         return Block(self._records.copied(self._table, copied.rows), self._position, whole=True)
 
     def close(self) -> None:
@@ -225,7 +231,11 @@ class LogReader(SplitReader[PositionedSplit]):
     blocking = True
 
     def __init__(
-        self, database: Database, records: RecordMaker, split: LogSplit, confirming: Confirming
+        self,
+        database: Database,
+        records: RecordMaker,
+        split: LogSplit,
+        confirming: ConfirmedPosition,
     ) -> None:
         self._database = database
         self._records = records
@@ -257,7 +267,7 @@ class LogReader(SplitReader[PositionedSplit]):
         self._position = read.position
         return self._block(changes)
 
-    def _before_log(self, log: Log, catching: Catching) -> Block | None:
+    def _before_log(self, log: Log, catching: BackfillState) -> Block | None:
         """What is to be told before the log goes on; None: nothing."""
         if not catching.corrected:
             changes, self._catching = catching.corrections(log.ranks)

@@ -9,7 +9,7 @@ One thing more is told here. If a job fails while it copies, rows that it told s
 checkpoint are read again, later; those that were deleted in between are not there any more, and a
 table that was written to at least once would keep them for ever. The log knows them. So where rows
 may have been told by a try that failed, what the log says of them is told and taken back
-(`ToldBefore.changes`): aggregates do not notice, and such tables get rid of the row.
+(`PossiblyEmitted.changes`): aggregates do not notice, and such tables get rid of the row.
 
 Pure: no connection, no clock. Once the log is behind every mark nothing of this is left, nor in the
 state.
@@ -21,12 +21,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from flowyarn.connectors.cdc.database import Change, Commit, Key, Mark, Table, Values
+from flowyarn.connectors.cdc.database import Change, Commit, Key, SnapshotMarker, Table, Values
 
 #: Gives for each key of a table how many of the bounds are less than it: `Log.ranks`.
 Ranks = Callable[[Table, Sequence[Key], Sequence[Key]], list[int]]
 #: Whether a snapshot has seen a transaction: `Database.has_seen`.
-HasSeen = Callable[[Mark, Commit], bool]
+HasSeen = Callable[[SnapshotMarker, Commit], bool]
 
 
 #: Stands for the transaction of rows that were copied.
@@ -34,7 +34,7 @@ COPIED: Final = Commit(None, 0)
 
 
 @dataclass(frozen=True)
-class Retold:
+class ReplayedRange:
     """Rows of a range may have been told by a try that failed.
 
     Attributes:
@@ -42,11 +42,11 @@ class Retold:
             may have been any since the log's first position.
     """
 
-    since: Mark | None
+    since: SnapshotMarker | None
 
 
 @dataclass(frozen=True)
-class Piece:
+class FinishedSnapshotSplitInfo:
     """The rows with low < key <= high were told, as they stood at a mark.
 
     Attributes:
@@ -56,8 +56,8 @@ class Piece:
     table: Table
     low: Key | None
     high: Key | None
-    mark: Mark
-    retold: Retold | None = None
+    mark: SnapshotMarker
+    retold: ReplayedRange | None = None
 
     @property
     def place(self) -> tuple[str, Key | None]:
@@ -66,7 +66,7 @@ class Piece:
 
 
 @dataclass(frozen=True)
-class ToldBefore:
+class PossiblyEmitted:
     """What a failed try may have told of a key.
 
     Attributes:
@@ -92,32 +92,32 @@ class ToldBefore:
 
 
 @dataclass(frozen=True)
-class Catching:
+class BackfillState:
     """What must be known of the copy while the log is read that is older than its last mark.
 
     Attributes:
         pieces: by `Table.path`, in the order of keys, from the first key to the last without a gap.
-        told: by table and key, see `ToldBefore`.
+        told: by table and key, see `PossiblyEmitted`.
         corrected: the marks' corrections have been told.
     """
 
-    pieces: Mapping[str, tuple[Piece, ...]]
-    told: Mapping[tuple[str, Key], ToldBefore]
+    pieces: Mapping[str, tuple[FinishedSnapshotSplitInfo, ...]]
+    told: Mapping[tuple[str, Key], PossiblyEmitted]
     corrected: bool = False
 
     @classmethod
-    def up_with(cls, pieces: Iterable[Piece]) -> Catching:
+    def up_with(cls, pieces: Iterable[FinishedSnapshotSplitInfo]) -> BackfillState:
         """Before anything of the log is read. The pieces, in any order, cover their tables."""
-        after: dict[str, dict[Key | None, Piece]] = {}
+        after: dict[str, dict[Key | None, FinishedSnapshotSplitInfo]] = {}
         for piece in pieces:
             after.setdefault(piece.table.path, {})[piece.low] = piece
         return cls({path: tuple(in_order(ones)) for path, ones in after.items()}, {})
 
-    def marks(self) -> list[Mark]:
+    def marks(self) -> list[SnapshotMarker]:
         """Those of all pieces."""
         return [piece.mark for pieces in self.pieces.values() for piece in pieces]
 
-    def corrections(self, ranks: Ranks) -> tuple[list[Change], Catching]:
+    def corrections(self, ranks: Ranks) -> tuple[list[Change], BackfillState]:
         """What databases without exact marks have to say of the copy before the log begins."""
         found = []
         for pieces in self.pieces.values():
@@ -139,10 +139,10 @@ class Catching:
 
     def join(
         self, changes: Sequence[Change], ranks: Ranks, has_seen: HasSeen
-    ) -> tuple[list[Change], Catching]:
+    ) -> tuple[list[Change], BackfillState]:
         """The changes without what the pieces have of them, and what is to be known then."""
         find = self._finder(changes, ranks)
-        told: dict[tuple[str, Key], ToldBefore] | None = None
+        told: dict[tuple[str, Key], PossiblyEmitted] | None = None
         found: list[Change] = []
         for change in changes:
             table, before, after, commit = change
@@ -163,7 +163,7 @@ class Catching:
                     if values is before:
                         known = told.get(place)
                         olds = (values,) if known is None else (*known.olds, values)
-                        told[place] = ToldBefore(table, commit, olds, None)
+                        told[place] = PossiblyEmitted(table, commit, olds, None)
                     elif place in told:
                         told[place] = replace(told[place], now=values)
             if sides[0] is not None or sides[1] is not None:
@@ -172,7 +172,7 @@ class Catching:
 
     def _finder(
         self, changes: Sequence[Change], ranks: Ranks
-    ) -> Callable[[str, Key], Piece | None]:
+    ) -> Callable[[str, Key], FinishedSnapshotSplitInfo | None]:
         """Finds the piece of a key of the changes. The database is asked once a table."""
         keys: dict[str, dict[Key, int]] = {}
         tables: dict[str, Table] = {}
@@ -188,14 +188,16 @@ class Catching:
                 ones = list(of_table)
                 of_table.update(zip(ones, ranks(tables[path], bounds, ones), strict=True))
 
-        def find(path: str, key: Key) -> Piece | None:
+        def find(path: str, key: Key) -> FinishedSnapshotSplitInfo | None:
             pieces = self.pieces.get(path)
             return None if pieces is None else pieces[keys[path][key]]
 
         return find
 
 
-def in_order(after: Mapping[Key | None, Piece]) -> Iterator[Piece]:
+def in_order(
+    after: Mapping[Key | None, FinishedSnapshotSplitInfo],
+) -> Iterator[FinishedSnapshotSplitInfo]:
     """Pieces of a table, by the key that they begin after, from the first on up to a gap."""
     low: Key | None = None
     while low in after:
@@ -207,10 +209,10 @@ def in_order(after: Mapping[Key | None, Piece]) -> Iterator[Piece]:
         low = piece.high
 
 
-def _bounds(pieces: Sequence[Piece]) -> list[Any]:
+def _bounds(pieces: Sequence[FinishedSnapshotSplitInfo]) -> list[Any]:
     return [piece.high for piece in pieces if piece.high is not None]
 
 
-def _is_older(commit: Commit, retold: Retold, has_seen: HasSeen) -> bool:
+def _is_older(commit: Commit, retold: ReplayedRange, has_seen: HasSeen) -> bool:
     """Whether no try that failed can have told the row that a transaction replaced."""
     return retold.since is not None and has_seen(retold.since, commit)

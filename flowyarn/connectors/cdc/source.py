@@ -25,7 +25,12 @@ from typing import TYPE_CHECKING, Any, Final
 from flowyarn.connectors.cdc.database import Database, Key, Start, Startup, StartupMode, Table
 from flowyarn.connectors.cdc.reader import CdcReader
 from flowyarn.connectors.cdc.records import RecordMaker
-from flowyarn.connectors.cdc.snapshot_reconciliation import Catching, Piece, Retold, in_order
+from flowyarn.connectors.cdc.snapshot_reconciliation import (
+    BackfillState,
+    FinishedSnapshotSplitInfo,
+    ReplayedRange,
+    in_order,
+)
 from flowyarn.connectors.cdc.splits import (
     Acknowledged,
     ChunkSplit,
@@ -105,7 +110,7 @@ class CdcSource(Source):
         database = self.database.for_source(context.source_id)
         return CdcReader(context, database, self.startup, self.records, self.confirmation_delay)
 
-    def read_again(self, ends: dict[str, Any]) -> Source:
+    def bounded_replay(self, ends: dict[str, Any]) -> Source:
         """Reject rehearsals: even a snapshot needs a replication slot or a replica connection."""
         raise ReadOnlyError(
             "a CDC source cannot be used in read-only mode",
@@ -127,7 +132,7 @@ class _State:
         todo: chunks that nobody has, in the order in which they are given out.
         given: how many were given out.
         allowed: how many may be before the next checkpoint is complete; None: all.
-        pieces: what was copied, by `Piece.place`.
+        pieces: what was copied, by `FinishedSnapshotSplitInfo.place`.
         retold: what holds of all chunks that are still to be cut.
         log_given: a reader has the log. All else has been done then.
     """
@@ -137,14 +142,14 @@ class _State:
     todo: deque[ChunkSplit] = field(default_factory=deque)
     given: int = 0
     allowed: int | None = 0
-    pieces: dict[tuple[str, Key | None], Piece] = field(default_factory=dict)
-    retold: Retold | None = None
+    pieces: dict[tuple[str, Key | None], FinishedSnapshotSplitInfo] = field(default_factory=dict)
+    retold: ReplayedRange | None = None
     log_given: bool = False
 
     def after_failure(self) -> _State:
         """The state of the next try: what the last one may have read is marked."""
         since = next(reversed(self.pieces.values())).mark if self.pieces else None
-        retold = Retold(since)
+        retold = ReplayedRange(since)
         read = len(self.todo) if self.allowed is None else self.allowed - self.given
         todo = [
             replace(split, retold=split.retold or retold) if number < read else split
@@ -308,7 +313,9 @@ class CdcEnumerator(SplitEnumerator[Any]):
             return False
         if not self._startup.mode.copies:
             return True
-        after: dict[str, dict[Key | None, Piece]] = {one.path: {} for one in state.start.tables}
+        after: dict[str, dict[Key | None, FinishedSnapshotSplitInfo]] = {
+            one.path: {} for one in state.start.tables
+        }
         for piece in state.pieces.values():
             after[piece.table.path][piece.low] = piece
         return all(any(piece.high is None for piece in in_order(ones)) for ones in after.values())
@@ -316,7 +323,9 @@ class CdcEnumerator(SplitEnumerator[Any]):
     def _log(self) -> LogSplit:
         state = self._state
         assert state.start is not None
-        catching = Catching.up_with(state.pieces.values()) if self._startup.mode.copies else None
+        catching = (
+            BackfillState.up_with(state.pieces.values()) if self._startup.mode.copies else None
+        )
         return LogSplit(
             "log",
             LogPosition(state.start.position, catching),

@@ -6,16 +6,20 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from flowyarn.connectors.cdc.database import Key, Mark, Table
-from flowyarn.connectors.cdc.snapshot_reconciliation import Catching, Piece, Retold
+from flowyarn.connectors.cdc.database import Key, SnapshotMarker, Table
+from flowyarn.connectors.cdc.snapshot_reconciliation import (
+    BackfillState,
+    FinishedSnapshotSplitInfo,
+    ReplayedRange,
+)
 from flowyarn.io.source_reader import PositionedSplit
 
 
-class Copied(NamedTuple):
+class ChunkProgress(NamedTuple):
     """How far a chunk was copied: the position of its split."""
 
     last: Key | None
-    mark: Mark
+    mark: SnapshotMarker
 
 
 @dataclass(frozen=True)
@@ -25,9 +29,9 @@ class ChunkSplit(PositionedSplit):
     table: Table = None  # type: ignore[assignment]  # fields before it have defaults
     low: Key | None = None
     high: Key | None = None
-    retold: Retold | None = None
+    retold: ReplayedRange | None = None
 
-    def parts(self) -> tuple[Piece | None, ChunkSplit | None]:
+    def parts(self) -> tuple[FinishedSnapshotSplitInfo | None, ChunkSplit | None]:
         """What was copied of it, and what is left.
 
         The rest is a chunk of its own: it will be read in another snapshot.
@@ -36,16 +40,18 @@ class ChunkSplit(PositionedSplit):
             return None, self
         last, mark = self.position
         assert last is not None, "the end of a chunk is a position only when all is told"
-        piece = Piece(self.table, self.low, last, mark, self.retold)
+        piece = FinishedSnapshotSplitInfo(self.table, self.low, last, mark, self.retold)
         if last == self.high:  # a rest without keys would hide the next chunk
             return piece, None
         # Rows of the chunk may have been emitted from this snapshot.
-        retold = self.retold or Retold(mark)
+        retold = self.retold or ReplayedRange(mark)
         rest = chunk(self.table, last, self.high, retold)
         return piece, rest
 
 
-def chunk(table: Table, low: Key | None, high: Key | None, retold: Retold | None) -> ChunkSplit:
+def chunk(
+    table: Table, low: Key | None, high: Key | None, retold: ReplayedRange | None
+) -> ChunkSplit:
     """A chunk of which nothing was read."""
     name = f"{table.path}>{'' if low is None else low}"
     return ChunkSplit(name, table=table, low=low, high=high, retold=retold)
@@ -56,7 +62,7 @@ class PieceSplit:
     """A piece that the enumerator may not know of yet."""
 
     split_id: str
-    piece: Piece
+    piece: FinishedSnapshotSplitInfo
 
 
 class LogPosition(NamedTuple):
@@ -68,7 +74,7 @@ class LogPosition(NamedTuple):
     """
 
     position: Any
-    catching: Catching | None
+    catching: BackfillState | None
 
 
 @dataclass(frozen=True)
@@ -93,11 +99,13 @@ class Report(NamedTuple):
     """
 
     interval_ms: float
-    pieces: tuple[Piece, ...]
+    pieces: tuple[FinishedSnapshotSplitInfo, ...]
     is_through: bool = False
 
 
 class Acknowledged(NamedTuple):
-    """The enumerator has these pieces (`Piece.place`) now: the reader need not keep them."""
+    """The enumerator has these pieces (`FinishedSnapshotSplitInfo.place`) now: the reader need not
+    keep them.
+    """
 
     places: tuple[tuple[str, Key | None], ...]

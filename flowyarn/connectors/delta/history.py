@@ -15,7 +15,7 @@ from urllib.parse import unquote
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.connectors.delta import log
 from flowyarn.connectors.lake.reader import LakeSplit, packed
-from flowyarn.connectors.lake.source import Growth, TableHistory
+from flowyarn.connectors.lake.source import IncrementalScanResult, TableHistory
 from flowyarn.connectors.lake.time_column import TimeColumn
 from flowyarn.errors import InputError
 from flowyarn.io import filesystems as fs
@@ -33,7 +33,7 @@ _EXIT_WAIT_S: Final = 10.0
 
 
 @dataclass(frozen=True)
-class Reading:
+class ScanOptions:
     """What is read of a table.
 
     Attributes:
@@ -72,7 +72,7 @@ class Versions(TableHistory):
     """The versions of a table. How far it was looked at is the number of the last one."""
 
     def __init__(
-        self, path: str, names: Sequence[str], reading: Reading, row_filter: str | None
+        self, path: str, names: Sequence[str], reading: ScanOptions, row_filter: str | None
     ) -> None:
         self._path = path
         self._names = names
@@ -84,11 +84,11 @@ class Versions(TableHistory):
         self._looking = threading.Lock()
         weakref.finalize(self, self._looking.acquire, timeout=_EXIT_WAIT_S)
 
-    def since(self, seen: int | None) -> Growth:
+    def since(self, seen: int | None) -> IncrementalScanResult:
         with self._looking:
             return self._grown(seen)
 
-    def _grown(self, seen: int | None) -> Growth:
+    def _grown(self, seen: int | None) -> IncrementalScanResult:
         reading = self._reading
         if self._table is None:
             is_once = reading.interval_ms is None
@@ -106,7 +106,7 @@ class Versions(TableHistory):
             commits = [self._added(table, version) for version in range(seen + 1, latest + 1)]
         unwanted = self._unwanted(table) if any(commits) else set()
         wanted = [[one for one in files if _plain(one.path) not in unwanted] for files in commits]
-        return Growth(max(seen or 0, latest), wanted)
+        return IncrementalScanResult(max(seen or 0, latest), wanted)
 
     def _check_columns(self, schema: pa.Schema) -> None:
         import pyarrow as pa
@@ -174,7 +174,7 @@ class Versions(TableHistory):
 
     def _added(self, table: DeltaTable, version: int) -> list[LakeSplit]:
         """The files that came with a version."""
-        path = fs.join(self._path, log.LOG_FOLDER, f"{version:020}.json")
+        path = fs.join(self._path, log.LOG_DIRECTORY, f"{version:020}.json")
         if not fs.exists(path):
             raise InputError(
                 f"version {version} of the Delta table {self._path} is not known any more",

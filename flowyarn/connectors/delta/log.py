@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     import pyarrow as pa
     from deltalake import DeltaTable, PostCommitHookProperties
 
-#: The name of the folder that makes its parent a Delta table.
-LOG_FOLDER: Final = "_delta_log"
+#: The name of the directory that makes its parent a Delta table.
+LOG_DIRECTORY: Final = "_delta_log"
 #: The property that says after how many versions the log is summed up.
 CHECKPOINT_INTERVAL: Final = "delta.checkpointInterval"
 #: The default of that property in `deltalake`.
@@ -60,7 +60,7 @@ def translated(doing: str, path: str, error_class: type[FlowyarnError]) -> Itera
     except TableNotFoundError as error:
         raise error_class(
             f"there is no Delta table at {path}",
-            detail=f"it would have a folder {LOG_FOLDER}",
+            detail=f"it would have a directory {LOG_DIRECTORY}",
             hint="a table is made when the first job writes to it",
         ) from error
     except (DeltaError, OSError) as error:
@@ -128,7 +128,7 @@ def open_or_create(
     check_installed()
     from deltalake import DeltaTable
 
-    if not fs.exists(fs.join(path, LOG_FOLDER)):
+    if not fs.exists(fs.join(path, LOG_DIRECTORY)):
         with translated("creating", path, InputError):
             DeltaTable.create(
                 path,

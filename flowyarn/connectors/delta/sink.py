@@ -47,7 +47,7 @@ class DeltaSink(Sink):
     checkpoint is complete, or when the input has ended.
 
     Args:
-        path: a local folder or a URL.
+        path: a local directory or a URL.
         row_type: the columns.
         partition_keys: the columns by which the table is divided.
         properties: of a table that is made.
@@ -89,7 +89,7 @@ class DeltaSink(Sink):
         """Write to the table at that path.
 
         Args:
-            base_path: a local folder or a URL.
+            base_path: a local directory or a URL.
             hadoop_configuration: not needed: HADOOP_CONF_DIR says it all.
             row_type: the columns.
         """
@@ -214,7 +214,7 @@ class _DeltaLayout(Layout):
         table = sink.table()
         _check_writable(table, sink.path)
         self.name = f"the Delta table {sink.path}"
-        self.folder = sink.path
+        self.directory = sink.path
         # MERGE finds no row by a key that is NULL, and would add one each time.
         self.schema = pa.schema(
             [

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from flowyarn.connectors.delta import log
-from flowyarn.connectors.delta.history import LATEST, Reading, Versions, check_columns
+from flowyarn.connectors.delta.history import LATEST, ScanOptions, Versions, check_columns
 from flowyarn.connectors.lake.source import LakeSource, TableHistory
 from flowyarn.connectors.lake.time_column import USUAL_UNIT, TimeColumn
 from flowyarn.connectors.lake.types import row_fields
@@ -26,7 +26,7 @@ class DeltaSource(LakeSource):
     `DeltaSource.for_bounded_row_data(path).build()`, or `for_continuous_row_data`.
 
     Args:
-        path: a local folder or a URL.
+        path: a local directory or a URL.
         row_type: the columns that are read; None: all that the table has now.
         reading: which versions.
         row_filter: a condition of SQL; files without such rows are not read. (Files that have some
@@ -42,11 +42,11 @@ class DeltaSource(LakeSource):
         self,
         path: str,
         row_type: RowType | None = None,
-        reading: Reading | None = None,
+        reading: ScanOptions | None = None,
         row_filter: str | None = None,
     ) -> None:
         self.path = fs.absolute(path).rstrip("/")
-        self.reading = reading or Reading()
+        self.reading = reading or ScanOptions()
         self.row_filter = row_filter
         super().__init__(
             row_type or table_type(log.open_table(self.path)),
@@ -103,7 +103,7 @@ class _Builder:
             check_columns(self._names, row_type.names, self._path)
             types = dict(zip(row_type.names, row_type.fields, strict=True))
             row_type = DataTypes.ROW([types[name] for name in self._names])
-        return DeltaSource(self._path, row_type, Reading(**self._reading))
+        return DeltaSource(self._path, row_type, ScanOptions(**self._reading))
 
 
 class _BoundedBuilder(_Builder):

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from flowyarn.connectors.delta import log
-from flowyarn.connectors.delta.history import LATEST, Reading
+from flowyarn.connectors.delta.history import LATEST, ScanOptions
 from flowyarn.connectors.delta.sink import DeltaSink
 from flowyarn.connectors.delta.source import CHECK_INTERVAL_MS, DeltaSource, table_type
 from flowyarn.connectors.lake.filters import FILTER
@@ -15,7 +15,7 @@ from flowyarn.connectors.lake.upserts import keyed
 from flowyarn.datastream import DataStream, DataStreamSink
 from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataTypes
-from flowyarn.table.connectors.base import Accepts, choice, number
+from flowyarn.table.connectors.base import SinkChangelogMode, choice, number
 from flowyarn.table.formats.base import is_true
 from flowyarn.table.schema import Schema
 from flowyarn.table.sql.nodes import Column
@@ -47,8 +47,12 @@ class DeltaTable(LakeTable):
                 "upsert-enabled needs a primary key", hint="PRIMARY KEY (column) NOT ENFORCED"
             )
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
-        return Accepts.UPSERTS if is_true(table.options, _UPSERT) else Accepts.INSERTS
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
+        return (
+            SinkChangelogMode.UPSERTS
+            if is_true(table.options, _UPSERT)
+            else SinkChangelogMode.INSERTS
+        )
 
     def source(self, table: TableDescriptor, name: str) -> DeltaSource:
         fields = DataTypes.ROW(table.schema.physical_fields)
@@ -72,7 +76,7 @@ class DeltaTable(LakeTable):
         return (keyed(rows, keys) if keys else rows).sink_to(sink)
 
 
-def reading(table: TableDescriptor) -> Reading:
+def reading(table: TableDescriptor) -> ScanOptions:
     """Which versions the options of a table want.
 
     Raises:
@@ -95,8 +99,8 @@ def reading(table: TableDescriptor) -> Reading:
     elif number_key in options:
         version = number(table, number_key, 0)
     if not goes_on:
-        return Reading(version, time_column=time_column(table))
-    return Reading(
+        return ScanOptions(version, time_column=time_column(table))
+    return ScanOptions(
         version,
         number(table, "updateCheckIntervalMillis", CHECK_INTERVAL_MS),
         is_true(options, "ignoreDeletes"),

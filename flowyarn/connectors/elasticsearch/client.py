@@ -19,10 +19,10 @@ from urllib.parse import SplitResult
 
 from flowyarn.errors import OutputError
 from flowyarn.io.retry import (
-    PATIENCE_S,
-    START_PATIENCE_S,
+    RETRY_TIMEOUT_S,
+    START_RETRY_TIMEOUT_S,
     OutageLog,
-    growing_pauses,
+    exponential_backoff,
 )
 
 #: The answer is reduced to the status and error of each document: enough to know which failed, and
@@ -49,7 +49,7 @@ class Cluster:
         socket_timeout_s: how long the server may be silent.
         ca_certificates: authorities (PEM) that sign the servers' certificates; None: the machine's.
         allow_insecure: take any certificate.
-        pauses: those between tries, in seconds; None: what `growing_pauses` gives.
+        pauses: those between tries, in seconds; None: what `exponential_backoff` gives.
     """
 
     product: str
@@ -64,7 +64,7 @@ class Cluster:
     pauses: tuple[float, ...] | None
 
 
-class Refused(NamedTuple):
+class PermanentFailure(NamedTuple):
     """An operation that failed, and will fail again.
 
     Attributes:
@@ -114,7 +114,7 @@ class BulkClient:
         Raises:
             OutputError: there is none.
         """
-        pauses = self._pauses(START_PATIENCE_S)
+        pauses = self._pauses(START_RETRY_TIMEOUT_S)
         while True:
             try:
                 # A user with only the right to write gets an error here, but has proved to be
@@ -124,7 +124,7 @@ class BulkClient:
             except _Unavailable as error:
                 self._pause(pauses, error, "")
 
-    def bulk(self, operations: Sequence[bytes]) -> list[Refused]:
+    def bulk(self, operations: Sequence[bytes]) -> list[PermanentFailure]:
         """Have operations done, in their order.
 
         Returns:
@@ -133,8 +133,8 @@ class BulkClient:
         Raises:
             OutputError: the server refuses all of them, or does not answer for long.
         """
-        refused: list[Refused] = []
-        pauses = self._pauses(PATIENCE_S)
+        refused: list[PermanentFailure] = []
+        pauses = self._pauses(RETRY_TIMEOUT_S)
         while True:
             try:
                 status, content = self._request("POST", _BULK, b"".join(operations))
@@ -144,14 +144,14 @@ class BulkClient:
                 if not later:
                     return refused
                 if len(later) < len(operations):
-                    pauses = self._pauses(PATIENCE_S)
+                    pauses = self._pauses(RETRY_TIMEOUT_S)
                 operations, error = later, _Unavailable(_FULL, cause)
             except _Unavailable as unavailable:
                 error = unavailable
             self._pause(pauses, error, f": {len(operations)} documents wait")
 
     def _judge(
-        self, operations: Sequence[bytes], answer: Any, refused: list[Refused]
+        self, operations: Sequence[bytes], answer: Any, refused: list[PermanentFailure]
     ) -> tuple[list[bytes], str]:
         """Which to try again, and why. Others that failed are added to `refused`."""
         later: list[bytes] = []
@@ -166,14 +166,14 @@ class BulkClient:
                 later.append(operation)
                 cause = reason_of(result["error"])
             else:
-                refused.append(Refused(operation, result["status"], result["error"]))
+                refused.append(PermanentFailure(operation, result["status"], result["error"]))
         return later, cause
 
     # --------------------------------------------------------------------------- trying again
 
-    def _pauses(self, patience_s: float) -> Iterator[float]:
+    def _pauses(self, retry_timeout_s: float) -> Iterator[float]:
         if self._cluster.pauses is None:
-            return growing_pauses(patience_s)
+            return exponential_backoff(retry_timeout_s)
         return iter(self._cluster.pauses)
 
     def _pause(self, pauses: Iterator[float], error: _Unavailable, what: str) -> None:

@@ -16,7 +16,7 @@ from flowyarn.connectors.elasticsearch.requests import ElasticsearchEmitter
 from flowyarn.connectors.elasticsearch.writer import (
     ElasticsearchWriter,
     FailureHandler,
-    Writing,
+    WriterOptions,
 )
 from flowyarn.errors import ConfigurationError
 from flowyarn.io.base import (
@@ -52,7 +52,7 @@ class ElasticsearchSink(Sink):
 
     only_reads = True
 
-    def __init__(self, cluster: Cluster, writing: Writing) -> None:
+    def __init__(self, cluster: Cluster, writing: WriterOptions) -> None:
         self._cluster = cluster
         self._writing = writing
 
@@ -255,7 +255,7 @@ class ElasticsearchSinkBuilderBase(ABC):  # noqa: B024 (its subclasses say for w
             allow_insecure=self._allow_insecure,
             pauses=self._pauses,
         )
-        writing = Writing(
+        writing = WriterOptions(
             emitter=self._emitter,
             failure_handler=self._failure_handler,
             defaults=self._defaults,

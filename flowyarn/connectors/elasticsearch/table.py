@@ -25,7 +25,7 @@ from flowyarn.connectors.opensearch.sink import OpensearchSinkBuilder
 from flowyarn.datastream import DataStream, DataStreamSink
 from flowyarn.errors import SqlError
 from flowyarn.io.base import DeliveryGuarantee
-from flowyarn.table.connectors.base import Accepts, Connector, choice, milliseconds
+from flowyarn.table.connectors.base import Connector, SinkChangelogMode, choice, milliseconds
 from flowyarn.table.functions import time_patterns
 from flowyarn.table.functions.temporal import now
 from flowyarn.table.functions.type_rules import TIMES
@@ -86,12 +86,16 @@ class ElasticsearchTable(Connector):
                 raise SqlError(f"the index needs a form for {name}: {{{name}|yyyy-MM-dd}}")
             time_patterns.writer(form)  # raises an error if the format is wrong
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         """The latest row of each key, if there is a key."""
         # If the name of the index has the current time in it, later changes of a row would go to
         # another index.
         by_clock = any(name.lower() in _NOW for name, _ in _PART.findall(table.options["index"]))
-        return Accepts.UPSERTS if table.schema.primary_key and not by_clock else Accepts.INSERTS
+        return (
+            SinkChangelogMode.UPSERTS
+            if table.schema.primary_key and not by_clock
+            else SinkChangelogMode.INSERTS
+        )
 
     def between_times(self, table: TableDescriptor) -> str | None:
         """Times are written as SQL writes them."""

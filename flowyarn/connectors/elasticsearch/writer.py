@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from flowyarn.common.typeinfo import RowTypeInfo
 from flowyarn.common.types import Row
-from flowyarn.connectors.elasticsearch.client import BulkClient, Refused, reason_of
+from flowyarn.connectors.elasticsearch.client import BulkClient, PermanentFailure, reason_of
 from flowyarn.connectors.elasticsearch.requests import (
     ElasticsearchEmitter,
     Request,
@@ -59,7 +59,7 @@ FailureHandler = Callable[[FailedRequest], Iterable[Request] | None]
 
 
 @dataclass(frozen=True)
-class Writing:
+class WriterOptions:
     """How documents are written.
 
     Attributes:
@@ -85,7 +85,9 @@ class ElasticsearchWriter(SinkWriter):
     """Sends one bulk request while it collects the next: so at most two are in memory, and
     operations are done in their order."""
 
-    def __init__(self, client: BulkClient, writing: Writing, context: SinkWriterContext) -> None:
+    def __init__(
+        self, client: BulkClient, writing: WriterOptions, context: SinkWriterContext
+    ) -> None:
         self._client = client
         self._writing = writing
         self._context = context
@@ -96,7 +98,7 @@ class ElasticsearchWriter(SinkWriter):
         self._timer_set = False
         writing.emitter.open()
         #: The running request; the first one only connects.
-        self._sent: Future[list[Refused] | None] | None = _in_background(client.connect)
+        self._sent: Future[list[PermanentFailure] | None] | None = _in_background(client.connect)
         self._set_timer()
 
     def write(self, value: Any, context: WriteContext) -> None:
@@ -205,7 +207,7 @@ class ElasticsearchWriter(SinkWriter):
             giving_up.cancel()
 
 
-def _failed(refused: Refused) -> FailedRequest:
+def _failed(refused: PermanentFailure) -> FailedRequest:
     lines = [json.loads(line) for line in refused.operation.splitlines()]
     ((action, parameters),) = lines[0].items()
     return FailedRequest(

@@ -2,8 +2,8 @@
 
 Complete part files of a bucket wait, hidden, until there are enough of them. They belong to a
 complete checkpoint by then, so the job's coordinator process keeps them in its state
-(`Sink.hold_back`). Then one file is made of them. The steps, each of which may be the last one that
-is taken before a crash:
+(`Sink.defer_commit`). Then one file is made of them. The steps, each of which may be the last one
+that is taken before a crash:
 
     1. a hidden file gets all that is in them
     2. a record beside it says so; from now on the parts are not needed
@@ -36,7 +36,7 @@ from flowyarn.io.part_file import (
     Part,
     PartFileCommitter,
     Pending,
-    check_folder,
+    check_directory,
     complete,
 )
 
@@ -118,7 +118,8 @@ class FileCommitter(PartFileCommitter):
 
     def __init__(self, compaction: Compaction | None) -> None:
         self._compaction = compaction
-        #: (folder, sink id) for which the unfinished work of earlier committers has been completed.
+        #: (directory, sink id) for which the unfinished work of earlier committers has been
+        #: completed.
         self._settled: set[tuple[str, str]] = set()
         #: Small files that the last call has compacted: if they are given again, they may be gone.
         #: None before the first call: then any may be gone, since an earlier committer may have
@@ -155,8 +156,8 @@ class FileCommitter(PartFileCommitter):
 
     def _settle(self, committables: Sequence[Pending]) -> None:
         owners = {_owner(committable.parts[0].path) for committable in committables}
-        for folder, sink_id in owners - self._settled:
-            finish_joined(folder, sink_id)
+        for directory, sink_id in owners - self._settled:
+            finish_joined(directory, sink_id)
         self._settled |= owners
 
     def _join(self, seen: frozenset[str] | None, group: Group) -> Sequence[SmallFile]:
@@ -175,7 +176,7 @@ class FileCommitter(PartFileCommitter):
         bucket, _, name = first.target.rpartition("/")
         target = f"{bucket}/{PREFIX}{name}"
         if len(files) == 1:
-            complete(Pending(target, first.parts, first.folder_id))
+            complete(Pending(target, first.parts, first.directory_id))
             return
         joined = f"{first.parts[0].path}.{uuid.uuid4().hex[:8]}"
         paths = [one.parts[0].path for one in files]
@@ -200,9 +201,9 @@ class FileCommitter(PartFileCommitter):
 
 
 def _owner(path: str) -> tuple[str, str]:
-    """The folder and the sink of a hidden file (see `hidden_path`)."""
-    folder, _, name = path.rpartition("/")
-    return folder, name.partition(".inprogress.")[2].partition(".")[0]
+    """The directory and the sink of a hidden file (see `hidden_path`)."""
+    directory, _, name = path.rpartition("/")
+    return directory, name.partition(".inprogress.")[2].partition(".")[0]
 
 
 def _is_done(file: SmallFile, seen: frozenset[str] | None) -> bool:
@@ -214,7 +215,7 @@ def _is_done(file: SmallFile, seen: frozenset[str] | None) -> bool:
     path = file.parts[0].path
     if fs.exists(path):
         return False
-    check_folder(file)
+    check_directory(file)
     if seen is not None and path not in seen:
         raise OutputError(
             f"{path} is gone before it was put together with others",
@@ -247,14 +248,14 @@ def _read_record(record: str) -> tuple[str, list[str]]:
         target, paths = msgspec.json.decode(content, type=tuple[str, list[str]])
     except msgspec.DecodeError as error:
         raise OutputError(f"{record} is not a compaction record", detail=str(error)) from error
-    folder = record.rpartition("/")[0]
+    directory = record.rpartition("/")[0]
     for path in (target, *paths):
         parent, _, name = path.rpartition("/")
         if path is target:
-            is_inside = path.startswith(f"{folder}/") and "/../" not in path[len(folder) :]
+            is_inside = path.startswith(f"{directory}/") and "/../" not in path[len(directory) :]
             is_expected = is_inside and name.startswith(PREFIX)
         else:
-            is_expected = parent == folder and ".inprogress." in name
+            is_expected = parent == directory and ".inprogress." in name
         if not is_expected:
             raise OutputError(
                 f"compaction record {record} names a file that the sink did not write: {path}",
@@ -279,8 +280,8 @@ def _show(joined: str) -> None:
     fs.remove(record)
 
 
-def finish_joined(folder: str, sink_id: str) -> None:
+def finish_joined(directory: str, sink_id: str) -> None:
     """Show the files that a sink has joined and not shown yet."""
-    for name in fs.names(folder or "/"):
+    for name in fs.names(directory or "/"):
         if name.endswith(RECORD_ENDING) and f".inprogress.{sink_id}." in name:
-            _show(fs.join(folder, name.removesuffix(RECORD_ENDING)))
+            _show(fs.join(directory, name.removesuffix(RECORD_ENDING)))

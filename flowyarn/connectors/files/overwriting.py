@@ -1,4 +1,4 @@
-"""INSERT OVERWRITE: new files take the place of those that were in their folders.
+"""INSERT OVERWRITE: new files take the place of those that were in their directories.
 
 All names of new files have a number of this sink, so whatever has it not is old. The committer
 removes old files after the new ones have their names, which is when the job has succeeded. It may
@@ -23,7 +23,7 @@ from flowyarn.system.pause_detector import before_writing
 
 @dataclass(frozen=True)
 class _Replaced:
-    """A folder whose old files go."""
+    """A directory whose old files go."""
 
     path: str
 
@@ -33,10 +33,11 @@ class OverwritingSink(FileSink):
 
     Args:
         files: how they are written.
-        folder: the one that is replaced, also if nothing is written; None: those that are written.
+        directory: the one that is replaced, also if nothing is written; None: those that are
+            written.
     """
 
-    def __init__(self, files: FileSink, folder: str | None) -> None:
+    def __init__(self, files: FileSink, directory: str | None) -> None:
         self._number = uuid.uuid4().hex
         prefix = f"{files.config.part_prefix}-{self._number}"
         super().__init__(
@@ -48,12 +49,12 @@ class OverwritingSink(FileSink):
             files.check_interval_ms,
             files.compaction,
         )
-        self._folder = folder
+        self._directory = directory
 
     def create_writer(
         self, context: SinkWriterContext, recovered: Sequence[Any] = ()
     ) -> SinkWriter:
-        return _Writer(super().create_writer(context, recovered), self._folder)
+        return _Writer(super().create_writer(context, recovered), self._directory)
 
     def create_committer(self) -> Committer:
         """Whoever gives new files their names, and then removes the old ones."""
@@ -65,9 +66,9 @@ class OverwritingSink(FileSink):
 
 
 class _Writer(SinkWriter):
-    def __init__(self, files: SinkWriter, folder: str | None) -> None:
+    def __init__(self, files: SinkWriter, directory: str | None) -> None:
         self._files = files
-        self._folder = folder
+        self._directory = directory
 
     def write_batch(self, batch: RecordBatch, watermark: int) -> None:
         self._files.write_batch(batch, watermark)
@@ -77,10 +78,10 @@ class _Writer(SinkWriter):
 
     def prepare_commit(self) -> list[Any]:
         files = self._files.prepare_commit()
-        folders = [file.target.rpartition("/")[0] for file in files]
-        if self._folder is not None:
-            folders = [self._folder]
-        return [*files, *map(_Replaced, dict.fromkeys(folders))]
+        directories = [file.target.rpartition("/")[0] for file in files]
+        if self._directory is not None:
+            directories = [self._directory]
+        return [*files, *map(_Replaced, dict.fromkeys(directories))]
 
     def snapshot_state(self, checkpoint_id: int) -> list[Any]:
         return self._files.snapshot_state(checkpoint_id)
@@ -97,28 +98,28 @@ class _Committer(Committer):
         self.close = files.close  # type: ignore[method-assign]
 
     def commit(self, committables: Sequence[Any]) -> Sequence[Any]:
-        folders = dict.fromkeys(
+        directories = dict.fromkeys(
             committable for committable in committables if isinstance(committable, _Replaced)
         )
         left = self._files.commit(
             [committable for committable in committables if not isinstance(committable, _Replaced)]
         )
         if left:
-            return [*left, *folders]
+            return [*left, *directories]
         try:
-            for folder in folders:
-                for path in self._old_files(folder.path):
+            for directory in directories:
+                for path in self._old_files(directory.path):
                     before_writing()  # another job may have replaced this one and written new files
                     fs.remove(path)
         except (ClusterUnreachableError, SafeModeError):
-            return list(folders)
+            return list(directories)
         return []
 
-    def _old_files(self, folder: str) -> Iterator[str]:
-        if not fs.exists(folder):
+    def _old_files(self, directory: str) -> Iterator[str]:
+        if not fs.exists(directory):
             return
-        for file in fs.list_files(folder):
+        for file in fs.list_files(directory):
             # A symbolic link to a directory may lead to the files of another table.
-            is_linked = fs.is_local(folder) and not fs.is_inside(file.path, folder)
+            is_linked = fs.is_local(directory) and not fs.is_inside(file.path, directory)
             if self._number not in file.path.rpartition("/")[2] and not is_linked:
                 yield file.path

@@ -1,6 +1,6 @@
 """`sink.partition-commit.*`: others are told that a partition is complete.
 
-They hear of it, by a success file in its folder, say, after all its files are there. So the sink
+They hear of it, by a success file in its directory, say, after all its files are there. So the sink
 that commits the files tells it too, after them, in the same checkpoint or a later one:
 
     rows ────────────────────────────────────────────> files, and after them what policies do
@@ -63,13 +63,13 @@ class CommitPolicy(ABC):
     """Tells others of partitions that are complete. Plain data: it travels with the job."""
 
     @abstractmethod
-    def commit(self, folders: Sequence[str]) -> None:
+    def commit(self, directories: Sequence[str]) -> None:
         """Tell of some.
 
         It is called again for the same ones after a failure.
 
         Args:
-            folders: as `PartitionBuckets` calls them.
+            directories: as `PartitionBuckets` calls them.
 
         Raises:
             ClusterUnreachableError, SafeModeError: it cannot be told now.
@@ -78,10 +78,10 @@ class CommitPolicy(ABC):
 
 @dataclass(frozen=True)
 class SuccessFiles(CommitPolicy):
-    """Writes an empty file into each folder.
+    """Writes an empty file into each directory.
 
     Attributes:
-        base_path: where the folders are.
+        base_path: where the directories are.
         name: the file's.
     """
 
@@ -95,9 +95,9 @@ class SuccessFiles(CommitPolicy):
             base_path, table.options.get(f"{_COMMIT}.success-file.name", "_SUCCESS")
         )
 
-    def commit(self, folders: Sequence[str]) -> None:
-        for folder in folders:
-            fs.write_anew(fs.join(self.base_path, folder, self.name), lambda file: None)
+    def commit(self, directories: Sequence[str]) -> None:
+        for directory in directories:
+            fs.write_anew(fs.join(self.base_path, directory, self.name), lambda file: None)
 
 
 def policy_kinds(table: TableDescriptor, known: Sequence[str] = (SUCCESS_FILE,)) -> list[str]:
@@ -129,7 +129,7 @@ def policy_kinds(table: TableDescriptor, known: Sequence[str] = (SUCCESS_FILE,))
 
 
 class PartitionTime:
-    """Finds the time that the names of a partition's folders tell.
+    """Finds the time that the names of a partition's directories tell.
 
     Raises:
         SqlError: an option is wrong.
@@ -150,16 +150,16 @@ class PartitionTime:
         for one in self._forms:
             time_patterns.reader(one)  # raises an error if the format is wrong
 
-    def of(self, folder: str) -> int:
+    def of(self, directory: str) -> int:
         """Milliseconds since 1970.
 
         Args:
-            folder: as `PartitionBuckets` calls it.
+            directory: as `PartitionBuckets` calls it.
 
         Raises:
             InputError: its name is not of the form.
         """
-        values = dict(one.split("=", 1) for one in folder.split("/"))
+        values = dict(one.split("=", 1) for one in directory.split("/"))
         text = self._pattern
         for key in self._keys:
             text = text.replace(f"${key}", unquote(values[key]))
@@ -168,14 +168,14 @@ class PartitionTime:
             if time is not None:
                 return self._timeline.timer_ms(to_ms(time))
         raise InputError(
-            f"the partition {folder} has no time",
+            f"the partition {directory} has no time",
             detail=f"{text!r} is not of the form {' or '.join(self._forms)}",
             hint=f"{_TIME}.timestamp-pattern says how it is made of columns: '$day $hour:00:00'",
         )
 
 
 class _Partitions:
-    """The folders of rows, each once: a calculation as `evaluation.Calculation` is one."""
+    """The directories of rows, each once: a calculation as `evaluation.Calculation` is one."""
 
     fields = None
     knows_columns = True
@@ -193,18 +193,18 @@ class _Partitions:
     def close(self) -> None:
         """Nothing is open."""
 
-    def _is_new(self, folder: str) -> bool:
-        is_new = folder not in self._seen
-        self._seen.add(folder)
+    def _is_new(self, directory: str) -> bool:
+        is_new = directory not in self._seen
+        self._seen.add(directory)
         return is_new
 
     def passes(self, rows: Sequence[Any]) -> list[bool]:
-        """Of each row whether it is the first of its folder."""
-        return [self._is_new(self._buckets.folder(row)) for row in rows]
+        """Of each row whether it is the first of its directory."""
+        return [self._is_new(self._buckets.directory(row)) for row in rows]
 
     def project(self, rows: Sequence[Any]) -> list[str]:
-        """The rows' folders."""
-        return [self._buckets.folder(row) for row in rows]
+        """The rows' directories."""
+        return [self._buckets.directory(row) for row in rows]
 
     def of_columns(self, columns: pa.RecordBatch) -> tuple[pa.RecordBatch, pa.Array]:
         """The same for columns."""
@@ -213,12 +213,14 @@ class _Partitions:
 
         from flowyarn.records.arrow import arrow_schema
 
-        folders, numbers = self._buckets.folders(columns)
+        directories, numbers = self._buckets.directories(columns)
         _, firsts = np.unique(numbers, return_index=True)
-        new = [int(row) for name, row in zip(folders, firsts, strict=True) if self._is_new(name)]
+        new = [
+            int(row) for name, row in zip(directories, firsts, strict=True) if self._is_new(name)
+        ]
         kept = np.zeros(len(numbers), bool)
         kept[new] = True
-        names = [folders[numbers[row]] for row in np.flatnonzero(kept)]
+        names = [directories[numbers[row]] for row in np.flatnonzero(kept)]
         made = pa.RecordBatch.from_arrays(
             [pa.array(names, pa.string())], schema=arrow_schema(self.output_type)
         )
@@ -251,11 +253,11 @@ class _Marked:
 
 
 class _Completion(KeyedProcessFunction):
-    """Gives a folder when it is complete, behind so many empty columns.
+    """Gives a directory when it is complete, behind so many empty columns.
 
     Args:
         delay_ms: how long after its time, or after its first row.
-        time: finds that of folders; None: clocks count.
+        time: finds that of directories; None: clocks count.
     """
 
     def __init__(self, width: int, delay_ms: int, time: PartitionTime | None) -> None:
@@ -264,7 +266,7 @@ class _Completion(KeyedProcessFunction):
         self._time = time
 
     def process_element(self, value: str, ctx: KeyedProcessFunction.Context) -> Iterator[Any]:
-        """Register a timer for the folder, or give it at once."""
+        """Register a timer for the directory, or give it at once."""
         timers = ctx.timer_service()
         if self._time is not None:
             timers.register_event_time_timer(self._time.of(value) + self._delay_ms + 1)
@@ -275,23 +277,23 @@ class _Completion(KeyedProcessFunction):
             yield self._marker(value)
 
     def on_timer(self, timestamp: int, ctx: KeyedProcessFunction.OnTimerContext) -> Iterator[Any]:
-        """The folder is complete, or the input has ended."""
+        """The directory is complete, or the input has ended."""
         ctx.timer_service().delete_event_time_timer(MAX_WATERMARK)
         yield self._marker(ctx.get_current_key())
 
-    def _marker(self, folder: str) -> tuple[Any, ...]:
-        return (*[None] * self._width, folder)
+    def _marker(self, directory: str) -> tuple[Any, ...]:
+        return (*[None] * self._width, directory)
 
 
 @dataclass(frozen=True)
 class _Complete:
-    """A folder that is complete when the files are there that are committed with it."""
+    """A directory that is complete when the files are there that are committed with it."""
 
-    folder: str
+    directory: str
 
 
 class _CommittingSink(Sink):
-    """Writes files, and then tells of the folders that the last column names.
+    """Writes files, and then tells of the directories that the last column names.
 
     Args:
         files: writes rows without that column.
@@ -332,12 +334,14 @@ class _CommittingSink(Sink):
         """Whoever commits files, and then complete partitions."""
         return _Committer(self._files.create_committer(), self._policies)
 
-    def hold_back(self, committables: Sequence[Any], checkpoint_id: int) -> Sequence[bool]:
+    def defer_commit(self, committables: Sequence[Any], checkpoint_id: int) -> Sequence[bool]:
         files = [one for one in committables if not isinstance(one, _Complete)]
-        waits = dict(zip(map(id, files), self._files.hold_back(files, checkpoint_id), strict=True))
+        waits = dict(
+            zip(map(id, files), self._files.defer_commit(files, checkpoint_id), strict=True)
+        )
         waiting = {one.target.rpartition("/")[0] for one in files if waits[id(one)]}
         return [
-            fs.join(self._files.base_path, one.folder) in waiting
+            fs.join(self._files.base_path, one.directory) in waiting
             if isinstance(one, _Complete)
             else waits[id(one)]
             for one in committables
@@ -349,7 +353,9 @@ class _CommittingSink(Sink):
 
 
 class _Writer(SinkWriter):
-    """Writes rows to files, and commits each complete folder after the files of its checkpoint."""
+    """Writes rows to files, and commits each complete directory after the files of its
+    checkpoint.
+    """
 
     def __init__(self, files: SinkWriter, row_type: RowTypeInfo) -> None:
         self._files = files
@@ -366,10 +372,10 @@ class _Writer(SinkWriter):
         from flowyarn.records.arrow import arrow_schema
 
         columns = batch.columns()
-        folders = columns.column(columns.num_columns - 1)
-        if folders.null_count < len(folders):
-            self._complete |= dict.fromkeys(folders.drop_null().to_pylist())
-            columns = columns.filter(folders.is_null())
+        directories = columns.column(columns.num_columns - 1)
+        if directories.null_count < len(directories):
+            self._complete |= dict.fromkeys(directories.drop_null().to_pylist())
+            columns = columns.filter(directories.is_null())
         if len(columns):
             rows = pa.RecordBatch.from_arrays(columns.columns[:-1], schema=arrow_schema(self._type))
             self._files.write_batch(RecordBatch.from_columns(rows, self._type), watermark)
@@ -387,15 +393,15 @@ class _Committer(Committer):
         self.close = files.close  # type: ignore[method-assign]
 
     def commit(self, committables: Sequence[Any]) -> Sequence[Any]:
-        folders = [one for one in committables if isinstance(one, _Complete)]
+        directories = [one for one in committables if isinstance(one, _Complete)]
         left = self._files.commit([one for one in committables if not isinstance(one, _Complete)])
-        if left or not folders:
-            return [*left, *folders]
+        if left or not directories:
+            return [*left, *directories]
         try:
             for policy in self._policies:
-                policy.commit([one.folder for one in folders])
+                policy.commit([one.directory for one in directories])
         except (ClusterUnreachableError, SafeModeError):
-            return folders
+            return directories
         return []
 
 
@@ -411,7 +417,7 @@ def sink_to(
     Args:
         rows: of a Row type.
         files: writes them.
-        buckets: the folders of `files`.
+        buckets: the directories of `files`.
         table: says when a partition is complete.
         policies: who is told, in this order.
     """
@@ -423,15 +429,15 @@ def sink_to(
     if table.options.get(f"{_COMMIT}.trigger") == "partition-time":
         time = PartitionTime(table)
     completion = _Completion(len(types), milliseconds(table, f"{_COMMIT}.delay"), time)
-    folders = rows._operator(
+    directories = rows._operator(
         "Partitions",
         CalcSpec(calculation=_Partitions(buckets)),
         OutputType(_Partitions.output_type, False),
     )
-    complete = folders.key_by(_itself).process(completion, marked).name("PartitionCommit")
+    complete = directories.key_by(_itself).process(completion, marked).name("PartitionCommit")
     given = rows._operator("Rows", CalcSpec(calculation=_Marked(marked)), OutputType(marked, False))
     return given.union(complete).sink_to(_CommittingSink(files, row_type, policies))
 
 
-def _itself(folder: str) -> str:
-    return folder
+def _itself(directory: str) -> str:
+    return directory

@@ -1,6 +1,6 @@
-"""Columns of a table that are in the names of its folders: `day=2026-12-21/hour=9/part-...`.
+"""Columns of a table that are in the names of its directories: `day=2026-12-21/hour=9/part-...`.
 
-Files hold the other columns only. The names are those of Hive and Flink: what a name of a folder
+Files hold the other columns only. The names are those of Hive and Flink: what a name of a directory
 may not have in it is written as `%` and its number.
 """
 
@@ -33,7 +33,8 @@ KEY_TYPES: Final = (
     *("CHAR", "VARCHAR", "STRING", "BOOLEAN"),
     *("TINYINT", "SMALLINT", "INT", "BIGINT", "DATE"),
 )
-#: The name of the folder of rows whose partition column is NULL, unless the table's options set it.
+#: The name of the directory of rows whose partition column is NULL, unless the table's options set
+#: it.
 DEFAULT_NAME: Final = "__DEFAULT_PARTITION__"
 
 _ESCAPED: Final = re.compile(r'[\x00-\x1f"#%\'*/:=?\\\x7f{\[\]^]')
@@ -65,11 +66,11 @@ def distinct_rows(columns: Sequence[pa.Array]) -> tuple[np.ndarray, np.ndarray]:
 
 
 class PartitionBuckets(BucketAssigner):
-    """A folder for each value of some columns; what is written has these columns no more.
+    """A directory for each value of some columns; what is written has these columns no more.
 
     Args:
         row_type: of the records.
-        keys: the columns, in the order of folders.
+        keys: the columns, in the order of directories.
         default_name: stands for NULL and for the empty text.
     """
 
@@ -80,14 +81,14 @@ class PartitionBuckets(BucketAssigner):
         self._left = without(row_type, keys)
 
     def get_bucket_id(self, element: Any, processing_time_ms: int) -> str:
-        return self.folder(element)
+        return self.directory(element)
 
-    def folder(self, row: Any) -> str:
-        """The folder of a Row or a tuple."""
-        return self.folder_of([row[place] for place in self._places])
+    def directory(self, row: Any) -> str:
+        """The directory of a Row or a tuple."""
+        return self.directory_of([row[place] for place in self._places])
 
-    def folder_of(self, values: Iterable[Any]) -> str:
-        """The folder of rows that have these values in its columns."""
+    def directory_of(self, values: Iterable[Any]) -> str:
+        """The directory of rows that have these values in its columns."""
         return "/".join(map(self._named, self._keys, values))
 
     def _named(self, key: str, value: Any) -> str:
@@ -95,33 +96,33 @@ class PartitionBuckets(BucketAssigner):
         is_given = value is not None and text != ""
         return f"{_escaped(key)}={_escaped(text) if is_given else self._default_name}"
 
-    def folders(self, columns: pa.RecordBatch) -> tuple[list[str], np.ndarray]:
-        """The folders of records, by their first one, and of each record which it is in."""
+    def directories(self, columns: pa.RecordBatch) -> tuple[list[str], np.ndarray]:
+        """The directories of records, by their first one, and of each record which it is in."""
         import numpy as np
 
         firsts, codes = distinct_rows([columns.column(place) for place in self._places])
         numbers = np.zeros(len(firsts), np.int64)
-        folders: dict[str, int] = {}
+        directories: dict[str, int] = {}
         for code in np.argsort(firsts):
             values = [columns.column(place)[int(firsts[code])].as_py() for place in self._places]
-            numbers[code] = folders.setdefault(self.folder_of(values), len(folders))
-        return list(folders), numbers[codes]
+            numbers[code] = directories.setdefault(self.directory_of(values), len(directories))
+        return list(directories), numbers[codes]
 
     def spread(
         self, batch: RecordBatch, processing_time_ms: int
     ) -> Iterable[tuple[str, RecordBatch]]:
-        """The records of each folder, in order, without the columns that it tells."""
+        """The records of each directory, in order, without the columns that it tells."""
         import numpy as np
         import pyarrow as pa
 
         columns = batch.columns()
-        folders, numbers = self.folders(columns)
+        directories, numbers = self.directories(columns)
         stored = columns.select(self._left.get_field_names())
-        for number, folder in enumerate(folders):
+        for number, directory in enumerate(directories):
             part = stored
-            if len(folders) > 1:
+            if len(directories) > 1:
                 part = stored.take(pa.array(np.flatnonzero(numbers == number)))
-            yield folder, RecordBatch.from_columns(part, self._left)
+            yield directory, RecordBatch.from_columns(part, self._left)
 
 
 #: Metadata column of a file -> its type, and the function that reads it from the file system.
@@ -138,12 +139,12 @@ class PartitionedFormat(BulkFormat):
     Args:
         stored: reads what is in the files.
         row_type: of the records, with all columns.
-        keys: those that are in the names of folders.
+        keys: those that are in the names of directories.
         default_name: stands for NULL.
         metadata: other columns -> which of `METADATA` they have.
 
     Raises (when the job runs):
-        InputError: a file is not in such folders, or a name is no value of its column.
+        InputError: a file is not in such directories, or a name is no value of its column.
     """
 
     def __init__(
@@ -174,18 +175,18 @@ class PartitionedFormat(BulkFormat):
 
     def _constants(self, path: str) -> dict[str, Any]:
         """The value of each column that is not in the file."""
-        folders = dict(one.split("=", 1) for one in path.split("/")[:-1] if "=" in one)
+        directories = dict(one.split("=", 1) for one in path.split("/")[:-1] if "=" in one)
         types = dict(zip(self._type.get_field_names(), self._type.get_field_types(), strict=True))
         found: dict[str, Any] = {
             name: METADATA[key][1](path) for name, key in self._metadata.items()
         }
         for key in self._keys:
-            text = folders.get(_escaped(key))
+            text = directories.get(_escaped(key))
             if text is None:
                 raise InputError(
                     f"{path} does not say its {key}",
                     detail=f"the table is partitioned by {', '.join(self._keys)}",
-                    hint=f"files are to be in folders such as {key}=...",
+                    hint=f"files are to be in directories such as {key}=...",
                 )
             try:
                 is_null = text == self._default_name

@@ -66,7 +66,7 @@ BUCKET_CHECK_INTERVAL_MS_MIN: Final = 100
 
 
 class FileSink(Sink, SupportsPreprocessing):
-    """Writes records to part files in buckets (folders) below a base path; each file is whole.
+    """Writes records to part files in buckets (directories) below a base path; each file is whole.
 
     Make one by `for_row_format(path, Encoder.simple_string_encoder()).build()` or
     `for_bulk_format(path, ParquetBulkWriters.for_row_type(...)).build()`.
@@ -77,7 +77,7 @@ class FileSink(Sink, SupportsPreprocessing):
     name when it is complete, and at the latest when the job is cancelled.
 
     The job's coordinator process gives these names, beside the JobManager: where a cluster has
-    several machines, a local base path has to be a folder that they share.
+    several machines, a local base path has to be a directory that they share.
     """
 
     two_phase = True
@@ -131,7 +131,7 @@ class FileSink(Sink, SupportsPreprocessing):
         """Renames, or compacts and renames."""
         return FileCommitter(self.compaction)
 
-    def hold_back(self, committables: Sequence[Any], checkpoint_id: int) -> Sequence[bool]:
+    def defer_commit(self, committables: Sequence[Any], checkpoint_id: int) -> Sequence[bool]:
         """Small files wait until there are enough of them."""
         assert self.compaction is not None, "nothing waits without compaction"
         return growing(committables, self.compaction.strategy, checkpoint_id)
@@ -179,7 +179,7 @@ class FileSink(Sink, SupportsPreprocessing):
             return self
 
         def with_bucket_assigner(self, bucket_assigner: BucketAssigner) -> Any:
-            """Which folder a record goes to."""
+            """Which directory a record goes to."""
             self._buckets = bucket_assigner
             return self
 
@@ -472,7 +472,7 @@ class _FileWriter(SinkWriter):
             return closed
         checkpoint_id = self._context.checkpoint_id
         return [
-            SmallFile(one.target, one.parts, one.folder_id, checkpoint_id=checkpoint_id)
+            SmallFile(one.target, one.parts, one.directory_id, checkpoint_id=checkpoint_id)
             for one in closed
         ]
 

@@ -26,11 +26,11 @@ _JAVA_LETTERS: Final = {
 
 
 class BucketAssigner(ABC):
-    """Says which folder below the base path a record goes to."""
+    """Says which directory below the base path a record goes to."""
 
     @abstractmethod
     def get_bucket_id(self, element: Any, processing_time_ms: int) -> str:
-        """The folder of one record; empty for the base path itself."""
+        """The directory of one record; empty for the base path itself."""
 
     def spread(
         self, batch: RecordBatch, processing_time_ms: int
@@ -52,7 +52,7 @@ class BucketAssigner(ABC):
     def date_time_bucket_assigner(
         format_str: str = "yyyy-MM-dd--HH", timezone_id: str | None = None
     ) -> BucketAssigner:
-        """A folder for each hour (or other unit) of processing time.
+        """A directory for each hour (or other unit) of processing time.
 
         Args:
             format_str: of Java's DateTimeFormatter: yyyy, MM, dd, HH, mm, ss and other signs.

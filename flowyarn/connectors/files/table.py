@@ -1,6 +1,6 @@
 """The connector `filesystem`: files of several formats, on disk, HDFS and S3.
 
-Partitioned tables have a folder for each value of some columns: see `partitions`.
+Partitioned tables have a directory for each value of some columns: see `partitions`.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class FileSystem(Connector):
     required = ("path", "format")
 
     def check(self, table: TableDescriptor) -> None:
-        """Say what is wrong with the options, or the columns of folders."""
+        """Say what is wrong with the options, or the columns of directories."""
         super().check(table)
         types = {one.name: one.data_type for one in table.schema.physical_fields}
         for key in table.partition_keys:
@@ -128,7 +128,7 @@ class FileSystem(Connector):
         name: str,
         partition: Sequence[Any] | None,
     ) -> DataStreamSink:
-        """Write files, and remove those that were in their folders."""
+        """Write files, and remove those that were in their directories."""
         return self._write(rows, table, partition, overwrites=True)
 
     def _write(
@@ -166,10 +166,10 @@ class FileSystem(Connector):
             sink.enable_compact(strategy.build(), FileCompactor.concat_file_compactor())
         files = sink.build()
         if overwrites:
-            folder = None if keys else files.base_path
+            directory = None if keys else files.base_path
             if isinstance(buckets, PartitionBuckets) and partition is not None:
-                folder = fs.join(files.base_path, buckets.folder_of(partition))
-            files = OverwritingSink(files, folder)
+                directory = fs.join(files.base_path, buckets.directory_of(partition))
+            files = OverwritingSink(files, directory)
         policies = self.commit_policies(table)
         if policies:
             assert isinstance(buckets, PartitionBuckets), "there are partitions"

@@ -7,30 +7,30 @@ from typing import Any, Final
 
 from flowyarn.connectors.hive import flink_tables
 from flowyarn.connectors.hive.definitions import changed, new_table
-from flowyarn.connectors.hive.metastore_config import HADOOP_FOLDER, without_hadoop_folder
+from flowyarn.connectors.hive.metastore_config import HADOOP_DIRECTORY, without_hadoop_directory
 from flowyarn.connectors.hive.table import KEPT
 from flowyarn.connectors.hive.types import data_type
 from flowyarn.errors import FlowyarnError, SqlError
-from flowyarn.hadoop.metastore.client import ExistsError, Metastore, MetastoreSettings
+from flowyarn.hadoop.metastore.client import AlreadyExistsError, Metastore, MetastoreSettings
 from flowyarn.hadoop.metastore.types import Column as HiveColumn
 from flowyarn.hadoop.metastore.types import Database, Table
 from flowyarn.io import filesystems as fs
-from flowyarn.table.catalog_backend import ChangeableTables
+from flowyarn.table.catalog_backend import WritableCatalogBackend
 from flowyarn.table.schema import Schema
 from flowyarn.table.sql.nodes import Column
 from flowyarn.table.table_descriptor import TableDescriptor
 
 _DEFAULT: Final = "default-database"
-#: The property with the folder of a new database, as Flink names it.
+#: The property with the directory of a new database, as Flink names it.
 _LOCATION: Final = "hive.database.location-uri"
 #: Options of Flink's Hive catalog; `hive-version` is not needed, since 2.3 to 4.0 are asked alike.
 _OPTIONS: Final = (
     *("type", _DEFAULT, "hive-conf-dir", "uri"),
-    *(HADOOP_FOLDER, "hive-version"),
+    *(HADOOP_DIRECTORY, "hive-version"),
 )
 
 
-class HiveTables(ChangeableTables):
+class HiveCatalogBackend(WritableCatalogBackend):
     """The tables of a Metastore.
 
     Args:
@@ -51,7 +51,7 @@ class HiveTables(ChangeableTables):
                 f"a catalog of type hive has no option {unknown[0]!r}",
                 detail=f"it has {', '.join(_OPTIONS)}",
             )
-        options = without_hadoop_folder(options)
+        options = without_hadoop_directory(options)
         self._default = options.get(_DEFAULT, "default")
         #: The options by which connectors reach the Metastore.
         self._place: dict[str, str] = {
@@ -115,7 +115,7 @@ class HiveTables(ChangeableTables):
             self._check_directory_is_free(database, name)
         try:
             self.metastore.create_table(new)
-        except ExistsError as error:
+        except AlreadyExistsError as error:
             raise SqlError(f"Hive has a table {database}.{name} already") from error
 
     def alter(self, database: str, name: str, table: TableDescriptor) -> None:

@@ -20,7 +20,7 @@ from flowyarn.connectors.files.partition_commit import (
     policy_kinds,
 )
 from flowyarn.connectors.files.table import FileSystem
-from flowyarn.connectors.hive.storage import FileForm
+from flowyarn.connectors.hive.storage import StorageFormat
 from flowyarn.errors import OutputTargetError, SqlError
 from flowyarn.hadoop.metastore.client import Metastore, MetastoreSettings
 from flowyarn.hadoop.metastore.types import Partition, Storage, Table
@@ -45,7 +45,7 @@ SINK_OPTIONS: Final = (
 
 
 @dataclass(frozen=True)
-class PartitionsOfHive(CommitPolicy):
+class MetastoreCommitPolicy(CommitPolicy):
     """Makes partitions known to the Metastore.
 
     Attributes:
@@ -59,18 +59,18 @@ class PartitionsOfHive(CommitPolicy):
     table: str
     storage: Storage
 
-    def commit(self, folders: Sequence[str]) -> None:
+    def commit(self, directories: Sequence[str]) -> None:
         now = SystemClock().now_ms() // 1000
         partitions = []
-        for folder in folders:
-            values = [unquote(name.partition("=")[2]) for name in folder.split("/")]
-            location = fs.join(self.storage.location or "", folder)
+        for directory in directories:
+            values = [unquote(name.partition("=")[2]) for name in directory.split("/")]
+            location = fs.join(self.storage.location or "", directory)
             files = replace(self.storage, location=location)
             partitions.append(Partition(values, self.database, self.table, now, now, files, {}))
         metastore = Metastore(self.settings)
         try:
             metastore.add_partitions(self.database, self.table, partitions)
-            known = metastore.partitions_named(self.database, self.table, folders)
+            known = metastore.partitions_named(self.database, self.table, directories)
         finally:
             metastore.close()
         written = {_place(partition) for partition in partitions}
@@ -78,13 +78,13 @@ class PartitionsOfHive(CommitPolicy):
         if elsewhere is not None:
             raise OutputTargetError(
                 f"a partition of {self.table} lies in {_place(elsewhere)}, "
-                "and new files of it are in the table's own folder",
-                hint="move them there, or write to that folder by the connector filesystem",
+                "and new files of it are in the table's own directory",
+                hint="move them there, or write to that directory by the connector filesystem",
             )
 
 
 def _place(partition: Partition) -> str:
-    """The folder of a partition, written in one way."""
+    """The directory of a partition, written in one way."""
     location = (partition.storage.location if partition.storage else None) or ""
     return fs.absolute(location).rstrip("/")
 
@@ -100,7 +100,7 @@ class HiveFiles(FileSystem):
 
     name = "hive"
 
-    def __init__(self, settings: MetastoreSettings, table: Table, form: FileForm) -> None:
+    def __init__(self, settings: MetastoreSettings, table: Table, form: StorageFormat) -> None:
         self._settings = settings
         self._table = table
         self._form = form
@@ -139,7 +139,7 @@ class HiveFiles(FileSystem):
         storage = self._table.storage
         assert storage is not None and storage.location, "checked"
         policies: Mapping[str, CommitPolicy] = {
-            _METASTORE: PartitionsOfHive(
+            _METASTORE: MetastoreCommitPolicy(
                 self._settings, self._table.database, self._table.name, storage
             ),
             SUCCESS_FILE: SuccessFiles.of(table, fs.absolute(storage.location)),
@@ -147,7 +147,7 @@ class HiveFiles(FileSystem):
         return [policies[policy] for policy in kinds]
 
 
-def _format_options(form: FileForm, table: TableDescriptor) -> dict[str, str]:
+def _format_options(form: StorageFormat, table: TableDescriptor) -> dict[str, str]:
     if form.name != "text":
         return {"format": form.name}
     nested = [

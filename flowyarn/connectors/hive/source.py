@@ -9,7 +9,7 @@ from typing import Any
 
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
 from flowyarn.connectors.files.partitions import read_with
-from flowyarn.connectors.hive.storage import FileForm
+from flowyarn.connectors.hive.storage import StorageFormat
 from flowyarn.io import filesystems as fs
 from flowyarn.io.base import (
     SourceReaderContext,
@@ -26,17 +26,17 @@ from flowyarn.table.formats.base import row_type
 
 
 @dataclass(frozen=True)
-class Part:
+class HiveTablePartition:
     """A partition, or a whole table that has none.
 
     Attributes:
-        location: its folder; there may be none yet.
+        location: its directory; there may be none yet.
         form: what is in its files.
         values: those of its partition columns.
     """
 
     location: str
-    form: FileForm
+    form: StorageFormat
     values: Mapping[str, Any] = field(default_factory=dict)
 
 
@@ -44,7 +44,7 @@ class Parts(ABC):
     """Tells which parts a table has. Travels with the job."""
 
     @abstractmethod
-    def now(self) -> Sequence[Part]:
+    def now(self) -> Sequence[HiveTablePartition]:
         """Those that there are. Called on a thread of its own, which may wait."""
 
 
@@ -52,9 +52,9 @@ class Parts(ABC):
 class FixedParts(Parts):
     """Those that were there when the query was made."""
 
-    parts: Sequence[Part]
+    parts: Sequence[HiveTablePartition]
 
-    def now(self) -> Sequence[Part]:
+    def now(self) -> Sequence[HiveTablePartition]:
         return self.parts
 
 
@@ -62,7 +62,7 @@ class FixedParts(Parts):
 class HiveSplit(FileSplit):
     """A part of a file, which knows what a path does not tell."""
 
-    part: Part | None = None
+    part: HiveTablePartition | None = None
 
 
 class HiveSource(FileSource):
@@ -100,13 +100,13 @@ class _Finder(FileFinder):
     def __init__(self, parts: Parts, form: Any, splits_files: bool) -> None:
         super().__init__((), form, splits_files)
         self._parts = parts
-        self._part_of: dict[str, Part] = {}
+        self._part_of: dict[str, HiveTablePartition] = {}
 
     def files(self) -> list[FileInfo]:
         """Every file of every part; not the empty ones."""
         found_files = []
         for part in self._parts.now():
-            # A partition stays in the Metastore if somebody has deleted its folder by hand.
+            # A partition stays in the Metastore if somebody has deleted its directory by hand.
             files = fs.list_files(part.location) if fs.exists(part.location) else []
             for info in files:
                 if info.size:

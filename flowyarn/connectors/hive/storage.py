@@ -41,7 +41,7 @@ _CHARSET: Final = "serialization.encoding"
 
 
 @dataclass(frozen=True)
-class FileForm:
+class StorageFormat:
     """What is in files. Plain data: it travels with splits.
 
     Attributes:
@@ -80,7 +80,7 @@ def check_readable(name: str, table: Table) -> None:
         raise SqlError(f"{name!r} has no files: another system has its rows")
 
 
-def file_form(name: str, storage: Storage, parameters: Mapping[str, str]) -> FileForm:
+def file_form(name: str, storage: Storage, parameters: Mapping[str, str]) -> StorageFormat:
     """What is in the files of a table or a partition.
 
     Args:
@@ -101,7 +101,7 @@ def file_form(name: str, storage: Storage, parameters: Mapping[str, str]) -> Fil
             hint="copy it in Hive: CREATE TABLE ... STORED AS PARQUET AS SELECT ...",
         )
     if form != "text":
-        return FileForm(form)
+        return StorageFormat(form)
     given = (serde.parameters if serde else None) or {}
     unknown = [key for key in _UNKNOWN_TEXT if parameters.get(key, "0") != "0"]
     unknown += [key for key in _UNKNOWN_SERDE if key in given]
@@ -109,7 +109,7 @@ def file_form(name: str, storage: Storage, parameters: Mapping[str, str]) -> Fil
         unknown.append(_CHARSET)
     if unknown:
         raise SqlError(f"{name!r} has {unknown[0]}, which only Hive understands")
-    return FileForm(form, _text_layout(given, parameters))
+    return StorageFormat(form, _text_layout(given, parameters))
 
 
 def _text_layout(serde: Mapping[str, str], parameters: Mapping[str, str]) -> TextLayout:

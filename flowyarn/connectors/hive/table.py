@@ -14,7 +14,7 @@ from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.config.options import RUNTIME_MODE
 from flowyarn.connectors.hive.filters import partition_filter
 from flowyarn.connectors.hive.sink import DEFAULT_PARTITION, SINK_OPTIONS, HiveFiles
-from flowyarn.connectors.hive.source import FixedParts, HiveSource, Part, Parts
+from flowyarn.connectors.hive.source import FixedParts, HiveSource, HiveTablePartition, Parts
 from flowyarn.connectors.hive.storage import check_readable, file_form
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import InputError, SqlError
@@ -57,7 +57,9 @@ class HiveTable(Connector):
     def gives_typed_values(self, table: TableDescriptor) -> bool:
         return True
 
-    def narrowed(self, table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
+    def apply_filters(
+        self, table: TableDescriptor, conditions: Sequence[Expression]
+    ) -> TableDescriptor:
         """Leave out partitions that have no such rows."""
         text = partition_filter(conditions, table.schema.read_fields, table.partition_keys)
         if not text:
@@ -156,7 +158,7 @@ class _Partitions(Parts):
     fields: Sequence[RowField]
     condition: str
 
-    def now(self) -> Sequence[Part]:
+    def now(self) -> Sequence[HiveTablePartition]:
         metastore = Metastore(self.settings)
         try:
             table = existing(metastore, self.database, self.table)
@@ -164,7 +166,7 @@ class _Partitions(Parts):
             assert table.storage is not None, "checked"
             if not table.partition_keys:
                 form = file_form(self.table, table.storage, parameters)
-                return [Part(table.storage.location or "", form)]
+                return [HiveTablePartition(table.storage.location or "", form)]
             return [self._part(table, partition) for partition in self._found(metastore)]
         finally:
             metastore.close()
@@ -178,7 +180,7 @@ class _Partitions(Parts):
                 raise
             return metastore.partitions(self.database, self.table)
 
-    def _part(self, table: Table, partition: Partition) -> Part:
+    def _part(self, table: Table, partition: Partition) -> HiveTablePartition:
         storage = partition.storage
         assert storage is not None and storage.location, "partitions have files"
         types = {field.name: field.data_type.to_type_info() for field in self.fields}
@@ -187,7 +189,7 @@ class _Partitions(Parts):
             key: _value(key, text, types[key])
             for key, text in zip(keys, partition.values, strict=True)
         }
-        return Part(
+        return HiveTablePartition(
             storage.location, file_form(self.table, storage, table.parameters or {}), values
         )
 

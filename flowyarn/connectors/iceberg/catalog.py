@@ -1,4 +1,4 @@
-"""Where Iceberg's tables are found: a Hive Metastore, a REST server, a database, or a folder.
+"""Where Iceberg's tables are found: a Hive Metastore, a REST server, a database, or a directory.
 
 Options are those of Iceberg's connector to Flink. pyiceberg is imported when a catalog is opened.
 """
@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
-from flowyarn.connectors.hive.metastore_config import HADOOP_FOLDER, without_hadoop_folder
+from flowyarn.connectors.hive.metastore_config import HADOOP_DIRECTORY, without_hadoop_directory
 from flowyarn.errors import ClusterUnreachableError, ConfigurationError, FlowyarnError, InputError
 from flowyarn.hadoop.metastore.client import MetastoreSettings
 from flowyarn.io import filesystems as fs
@@ -36,7 +36,15 @@ _CLASSES: Final = {
 _LIMITS: Final = ("cache-enabled", "cache.expiration-interval-ms", "clients", "property-version")
 #: Options of Flink's that say which catalog, and those that pyiceberg gets as they are.
 OPTIONS: Final = (
-    *("catalog-type", "catalog-impl", "uri", "warehouse", "hive-conf-dir", HADOOP_FOLDER, *_LIMITS),
+    *(
+        "catalog-type",
+        "catalog-impl",
+        "uri",
+        "warehouse",
+        "hive-conf-dir",
+        HADOOP_DIRECTORY,
+        *_LIMITS,
+    ),
     *("credential", "token", "scope", "oauth2-server-uri", "prefix"),
     *("jdbc.", "s3.", "header.", "rest.", "client."),
 )
@@ -124,7 +132,7 @@ class CatalogLoader:
 
     @staticmethod
     def hadoop(name: str, hadoop_conf: object, properties: Mapping[str, str]) -> CatalogLoader:
-        """A catalog of folders, which can only be read; see `hive`."""
+        """A catalog of directories, which can only be read; see `hive`."""
         return CatalogLoader(name, {**properties, "catalog-type": "hadoop"})
 
     @staticmethod
@@ -164,8 +172,10 @@ class CatalogLoader:
         return self.options.get("catalog-type", _CLASSES.get(named, named))
 
     @property
-    def is_folder(self) -> bool:
-        """Whether tables are found by their folders, and nobody says which version is the last."""
+    def is_directory(self) -> bool:
+        """Whether tables are found by their directories, and nobody says which version is the
+        last.
+        """
         return self._type == "hadoop"
 
     def travelling(self) -> CatalogLoader:
@@ -174,7 +184,7 @@ class CatalogLoader:
         Raises:
             ConfigurationError: nothing says where the Metastore is.
         """
-        options, found = without_hadoop_folder(self.options), self.metastore
+        options, found = without_hadoop_directory(self.options), self.metastore
         if self._type == "hive" and found is None:
             found = MetastoreSettings.of(options.get("hive-conf-dir"), options.get("uri"))
         return CatalogLoader(self.name, options, found)
@@ -187,7 +197,7 @@ class CatalogLoader:
             InputError, ClusterUnreachableError: it cannot be reached.
         """
         self.check()
-        assert not self.is_folder, "see load_table"
+        assert not self.is_directory, "see load_table"
         import_pyiceberg()
         settings = self.travelling().metastore
         if settings is not None:
@@ -211,7 +221,7 @@ class CatalogLoader:
                 ) from error
 
     def _properties(self) -> dict[str, str]:
-        own = ("type", "catalog-type", "catalog-impl", HADOOP_FOLDER, *_LIMITS)
+        own = ("type", "catalog-type", "catalog-impl", HADOOP_DIRECTORY, *_LIMITS)
         given = {key: one for key, one in self.options.items() if key not in own}
         properties = {"py-io-impl": "flowyarn.connectors.iceberg.files.FileSystems", **given}
         if self._type == "jdbc":
@@ -226,7 +236,7 @@ class CatalogLoader:
         Raises:
             InputError: there is none of that name.
         """
-        if not self.is_folder:
+        if not self.is_directory:
             catalog = self.load()
             from pyiceberg.exceptions import NoSuchTableError
 
@@ -247,10 +257,12 @@ class CatalogLoader:
 
         from flowyarn.connectors.iceberg.files import FileSystems
 
-        folder = fs.join(fs.absolute(self.options["warehouse"]), database, name)
-        with translated(f"opening the Iceberg table at {folder}", InputError):
+        directory = fs.join(fs.absolute(self.options["warehouse"]), database, name)
+        with translated(f"opening the Iceberg table at {directory}", InputError):
             # `StaticTable.from_metadata` would let the table choose the class that reads files.
-            location = StaticTable._metadata_location_from_version_hint(folder, self._properties())
+            location = StaticTable._metadata_location_from_version_hint(
+                directory, self._properties()
+            )
             files = FileSystems()
             metadata = FromInputFile.table_metadata(files.new_input(location))
             return StaticTable((database, name), metadata, location, files, NoopCatalog(self.name))
@@ -292,7 +304,7 @@ class TableLoader:
 
     @staticmethod
     def from_hadoop_table(location: str, hadoop_conf: object = None) -> TableLoader:
-        """A table by its folder, which can only be read."""
+        """A table by its directory, which can only be read."""
         warehouse, database, name = fs.absolute(location).rstrip("/").rsplit("/", 2)
         catalog = CatalogLoader.hadoop("hadoop", None, {"warehouse": warehouse or "/"})
         return TableLoader(catalog, database, name)

@@ -24,7 +24,7 @@ _NEW: Final = {"write.metadata.delete-after-commit.enabled": "true", EXPIRE_SNAP
 
 def is_missing(loader: TableLoader) -> bool:
     """Return whether a table does not exist in a catalog that could create it."""
-    if loader.catalog.is_folder:
+    if loader.catalog.is_directory:
         return False
     catalog = loader.catalog.load()
     with translated(f"looking for {loader}", SqlError):

@@ -17,7 +17,7 @@ from flowyarn.connectors.iceberg.scan import (
     files_of,
     is_first,
 )
-from flowyarn.connectors.lake.source import Growth, TableHistory
+from flowyarn.connectors.lake.source import IncrementalScanResult, TableHistory
 from flowyarn.connectors.lake.time_column import TimeColumn
 from flowyarn.errors import InputError
 
@@ -54,7 +54,7 @@ class StreamingStartingStrategy(Enum):
 
 
 @dataclass(frozen=True)
-class Reading:
+class ScanOptions:
     """What is read of a table.
 
     Attributes:
@@ -104,7 +104,7 @@ class Snapshots(TableHistory):
         self,
         loader: TableLoader,
         names: Sequence[str],
-        reading: Reading,
+        reading: ScanOptions,
         row_filter: str | None,
     ) -> None:
         self._loader = loader
@@ -113,32 +113,36 @@ class Snapshots(TableHistory):
         self._filter = row_filter
         self._table: Table | None = None
 
-    def since(self, seen: int | None) -> Growth:
+    def since(self, seen: int | None) -> IncrementalScanResult:
         with translated(f"reading {self._loader}", InputError):
             if self._table is None:
                 self._table = self._loader.load()
                 there = [one.name for one in self._table.schema().fields]
                 check_columns(self._names, there, self._loader)
-            elif not self._loader.catalog.is_folder:
+            elif not self._loader.catalog.is_directory:
                 self._table.refresh()
             else:  # the name of the file contains its version
                 self._table = self._loader.load()
             return self._grown(self._table, seen)
 
-    def _grown(self, table: Table, seen: int | None) -> Growth:
+    def _grown(self, table: Table, seen: int | None) -> IncrementalScanResult:
         reading, now = self._reading, self._chosen(table)
         earliest = self._earliest(table)
         if now is None:
-            return Growth(0, [])
+            return IncrementalScanResult(0, [])
         is_whole = (
             reading.start_id is None
             if reading.interval_ms is None
             else reading.strategy is StreamingStartingStrategy.TABLE_SCAN_THEN_INCREMENTAL
         )
         if seen is None and is_whole:
-            return Growth(now.snapshot_id, [files_of(table, now, self._filter, earliest)])
+            return IncrementalScanResult(
+                now.snapshot_id, [files_of(table, now, self._filter, earliest)]
+            )
         new = self._after(table, now, seen)
-        return Growth(now.snapshot_id, [self._added(table, one, earliest) for one in new])
+        return IncrementalScanResult(
+            now.snapshot_id, [self._added(table, one, earliest) for one in new]
+        )
 
     def _earliest(self, table: Table) -> Earliest:
         """What tells the earliest times of files.

@@ -31,11 +31,11 @@ from flowyarn.connectors.iceberg.metadata import MetadataFiles
 from flowyarn.connectors.lake.types import row_fields
 from flowyarn.errors import ProgramError, SqlError
 from flowyarn.hadoop.metastore.client import (
-    ExistsError,
+    AlreadyExistsError,
     Metastore,
     MetastoreError,
     MetastoreSettings,
-    NotThereError,
+    NoSuchObjectError,
     user,
 )
 from flowyarn.hadoop.metastore.locks import TableLock, TableLockedError
@@ -114,9 +114,9 @@ class _MetastoreTables(MetadataFiles):
         _describe(new, table, None)
         try:
             self._metastore.create_table(new)
-        except ExistsError as error:
+        except AlreadyExistsError as error:
             raise TableAlreadyExistsError(f"there is a table {database}.{name}") from error
-        except NotThereError as error:
+        except NoSuchObjectError as error:
             raise NoSuchNamespaceError(f"there is no database {database}") from error
 
     def commit_table(self, table: Table, requirements: Any, updates: Any) -> CommitTableResponse:
@@ -188,7 +188,7 @@ class _MetastoreTables(MetadataFiles):
         database, name = self.identifier_to_database_and_table(identifier, NoSuchTableError)
         try:
             self._metastore.drop_table(database, name, with_files=False)
-        except NotThereError as error:
+        except NoSuchObjectError as error:
             raise NoSuchTableError(f"the Metastore has no table {database}.{name}") from error
 
     def rename_table(self, from_identifier: Any, to_identifier: Any) -> Table:
@@ -216,7 +216,7 @@ class _MetastoreTables(MetadataFiles):
         name = self.identifier_to_database(namespace)
         try:
             self._metastore.create_database(Database(name, comment, location, given))
-        except ExistsError as error:
+        except AlreadyExistsError as error:
             raise NamespaceAlreadyExistsError(f"there is a database {name}") from error
 
     def drop_namespace(self, namespace: Any) -> None:
@@ -232,7 +232,7 @@ class _MetastoreTables(MetadataFiles):
     def _database(self, name: str) -> Database:
         try:
             return self._metastore.database(name)
-        except NotThereError as error:
+        except NoSuchObjectError as error:
             raise NoSuchNamespaceError(f"the Metastore has no database {name}") from error
 
     def load_namespace_properties(self, namespace: Any) -> dict[str, str]:

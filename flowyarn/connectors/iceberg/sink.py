@@ -111,7 +111,7 @@ class IcebergSink(Sink):
         if not last_id and may_have_forgotten(table.metadata):
             return  # any file may belong to the table then, so none is removed
         paths = {one.path for one in known}
-        count = remove_abandoned(data_folder(table), sink_id, last_id, paths, is_later)
+        count = remove_abandoned(data_directory(table), sink_id, last_id, paths, is_later)
         logger.info("removed files that nobody commits count=%d table=%s", count, table.name())
 
 
@@ -137,7 +137,7 @@ def _add_columns(loader: TableLoader, row_type: RowType) -> None:
                 table.refresh()
 
 
-def data_folder(table: Table) -> str:
+def data_directory(table: Table) -> str:
     """Where the table wants its data files."""
     return table.properties.get("write.data.path") or fs.join(table.location(), "data")
 
@@ -158,7 +158,7 @@ class IcebergLayout(Layout):
         given = {**table.properties, **properties}
         _check_writable(table, loader, given)
         self.name = str(loader)
-        self.folder = data_folder(table)
+        self.directory = data_directory(table)
         self.schema = self.stored = schema_to_pyarrow(table.schema())
         self.layout_id = table.spec().spec_id
         codec = given.get(_CODEC, _CODECS[0]).lower()
@@ -223,7 +223,7 @@ def _check_writable(table: Table, loader: TableLoader, given: Mapping[str, str])
     check_writable(given)
     Retention.of(table.properties, str(loader))
     reason = None
-    if loader.catalog.is_folder:
+    if loader.catalog.is_directory:
         reason = "is in a catalog of type hadoop, which says which version is the last by a file"
         hint = "use a catalog of type hive, rest or jdbc; or a Delta table"
     elif table.format_version > _FORMAT_MAX:

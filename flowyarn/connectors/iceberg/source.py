@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from flowyarn.common.time import Duration
 from flowyarn.connectors.iceberg.catalog import TableLoader
 from flowyarn.connectors.iceberg.history import (
-    Reading,
+    ScanOptions,
     Snapshots,
     StreamingStartingStrategy,
     check_columns,
@@ -49,11 +49,11 @@ class IcebergSource(LakeSource):
         self,
         loader: TableLoader,
         row_type: RowType | None = None,
-        reading: Reading | None = None,
+        reading: ScanOptions | None = None,
         row_filter: str | None = None,
     ) -> None:
         self.loader = loader.travelling()
-        self.reading = reading or Reading()
+        self.reading = reading or ScanOptions()
         self.row_filter = row_filter
         super().__init__(
             row_type or table_type(loader.load()),
@@ -189,7 +189,7 @@ class IcebergSource(LakeSource):
                 row_type = DataTypes.ROW([types[name] for name in self._names])
             interval_ms = self._interval_ms if self._streaming else None
             column = TimeColumn(self._time_column, self._time_unit) if self._time_column else None
-            reading = Reading(interval_ms=interval_ms, time_column=column, **self._reading)
+            reading = ScanOptions(interval_ms=interval_ms, time_column=column, **self._reading)
             return IcebergSource(self._loader, row_type, reading, self._row_filter)
 
     def history(self) -> TableHistory:

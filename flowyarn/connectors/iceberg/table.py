@@ -15,7 +15,7 @@ from flowyarn.connectors.iceberg.catalog import (
     TableLoader,
 )
 from flowyarn.connectors.iceberg.definitions import create_missing, is_missing
-from flowyarn.connectors.iceberg.history import Reading, StreamingStartingStrategy
+from flowyarn.connectors.iceberg.history import ScanOptions, StreamingStartingStrategy
 from flowyarn.connectors.iceberg.sink import IcebergSink
 from flowyarn.connectors.iceberg.source import MONITOR_INTERVAL_MS, IcebergSource
 from flowyarn.connectors.lake.filters import FILTER
@@ -23,7 +23,7 @@ from flowyarn.connectors.lake.table import TIME_OPTIONS, LakeTable, time_column
 from flowyarn.datastream import DataStream, DataStreamSink
 from flowyarn.errors import InputError, SqlError
 from flowyarn.records.data_types import DataTypes
-from flowyarn.table.connectors.base import Accepts, choice, milliseconds, number
+from flowyarn.table.connectors.base import SinkChangelogMode, choice, milliseconds, number
 from flowyarn.table.formats.base import is_true
 from flowyarn.table.table_descriptor import TableDescriptor
 
@@ -75,8 +75,8 @@ class IcebergTable(LakeTable):
     def is_missing(self, table: TableDescriptor, name: str) -> bool:
         return is_missing(_loader(table, name))
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
-        return Accepts.UPSERTS if _upserts(table) else Accepts.INSERTS
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
+        return SinkChangelogMode.UPSERTS if _upserts(table) else SinkChangelogMode.INSERTS
 
     def gives_typed_values(self, table: TableDescriptor) -> bool:
         return True
@@ -130,7 +130,7 @@ def _loader(table: TableDescriptor, name: str) -> TableLoader:
     return TableLoader(_catalog(table.options), database, table.options.get("catalog-table", name))
 
 
-def reading(table: TableDescriptor) -> Reading:
+def reading(table: TableDescriptor) -> ScanOptions:
     """Which snapshots the options of a table want.
 
     Raises:
@@ -152,7 +152,7 @@ def reading(table: TableDescriptor) -> Reading:
         return number(table, key, 0) if key in options else None
 
     start_id, start_ms = numbered("start-snapshot-id"), numbered("start-snapshot-timestamp")
-    once = Reading(
+    once = ScanOptions(
         snapshot_id=numbered("snapshot-id"),
         as_of_ms=numbered("as-of-timestamp"),
         ref=options.get("branch", options.get("tag", options.get("end-tag"))),

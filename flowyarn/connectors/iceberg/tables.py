@@ -11,7 +11,7 @@ from flowyarn.connectors.iceberg.catalog import OPTIONS, CatalogLoader, TableLoa
 from flowyarn.errors import InputError, SqlError
 from flowyarn.io import filesystems as fs
 from flowyarn.system.text import nearest
-from flowyarn.table.catalog_backend import ChangeableTables
+from flowyarn.table.catalog_backend import WritableCatalogBackend
 from flowyarn.table.table_descriptor import TableDescriptor
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 _DEFAULT: Final = "default-database"
 
 
-class IcebergTables(ChangeableTables):
+class IcebergCatalogBackend(WritableCatalogBackend):
     """The tables of an Iceberg catalog.
 
     Args:
@@ -52,7 +52,7 @@ class IcebergTables(ChangeableTables):
 
     @cached_property
     def _catalog(self) -> Catalog:
-        if self._loader.is_folder:
+        if self._loader.is_directory:
             raise SqlError(
                 f"the catalog {self._loader.name!r} is of type hadoop, and can only be read",
                 hint="catalogs of type hive, rest and jdbc can be changed",
@@ -60,20 +60,22 @@ class IcebergTables(ChangeableTables):
         return self._loader.load()
 
     def databases(self) -> list[str]:
-        if self._loader.is_folder:
-            found = self._folders()
+        if self._loader.is_directory:
+            found = self._directories()
         else:
             with translated(f"reading the catalog {self._loader.name!r}", SqlError):
                 found = [".".join(one) for one in self._catalog.list_namespaces()]
         return [self._default, *sorted([one for one in found if one != self._default])]
 
-    def _folders(self, *below: str) -> list[str]:
-        folder = fs.join(self._loader.options["warehouse"], *below)
-        return sorted([one for one in fs.names(folder) if fs.is_folder(fs.join(folder, one))])
+    def _directories(self, *below: str) -> list[str]:
+        directory = fs.join(self._loader.options["warehouse"], *below)
+        return sorted(
+            [one for one in fs.names(directory) if fs.is_directory(fs.join(directory, one))]
+        )
 
     def tables(self, database: str) -> list[str]:
-        if self._loader.is_folder:
-            return self._folders(database)
+        if self._loader.is_directory:
+            return self._directories(database)
         with translated(f"reading the catalog {self._loader.name!r}", SqlError):
             if not self._catalog.namespace_exists(database):
                 return []

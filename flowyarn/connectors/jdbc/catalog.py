@@ -55,7 +55,7 @@ _UNSIGNED: Final = {
 }
 
 
-class JdbcTables:
+class JdbcCatalogBackend:
     """The tables of a server.
 
     Args:

@@ -17,7 +17,7 @@ from flowyarn.connectors.jdbc.options import JdbcConnectionOptions
 from flowyarn.connectors.jdbc.urls import DRIVERS, parse_url
 from flowyarn.connectors.postgres_errors import refusal_may_pass
 from flowyarn.errors import ConfigurationError, FlowyarnError
-from flowyarn.io.retry import OutageLog, growing_pauses, sleep
+from flowyarn.io.retry import OutageLog, exponential_backoff, sleep
 from flowyarn.system.read_only import is_read_only
 from flowyarn.system.text import printable, shortened
 
@@ -140,7 +140,7 @@ class Database:
         if self.kind in _PACKAGES:
             keywords.setdefault("connect_timeout", _CONNECT_TIMEOUT_S)
         keywords.update(self._learned, **self._url.arguments)
-        outage, pauses = OutageLog(logger), growing_pauses(self._timeout_s)
+        outage, pauses = OutageLog(logger), exponential_backoff(self._timeout_s)
         end = time.monotonic() + self._timeout_s  # the limit holds for attempts and pauses together
         while True:
             try:

@@ -25,9 +25,9 @@ from flowyarn.connectors.jdbc.options import (
 )
 from flowyarn.connectors.jdbc.placeholders import count_placeholders
 from flowyarn.connectors.jdbc.transactions import (
-    Busy,
     LostTransactionError,
     Transaction,
+    TransactionBusyError,
     sink_part,
     transactions_of,
 )
@@ -174,7 +174,7 @@ class JdbcSink(Sink):
                 transactions.end(cursor, transaction, commit=False)
                 logger.info("a transaction was rolled back name=%s", transaction)
             closed_quietly(connection)
-        except (OutputError, self._database.driver.Error, Busy) as error:
+        except (OutputError, self._database.driver.Error, TransactionBusyError) as error:
             logger.warning(
                 "prepared transactions may be left, with their locks sinks=%s reason=%s",
                 ",".join(sorted(sinks)),
@@ -207,7 +207,7 @@ class JdbcCommitter(Committer):
                 if self._connection is None:
                     self._connection = self._database.connect()
                 self._transactions.end(self._connection.cursor(), transaction, commit=True)
-            except Busy:
+            except TransactionBusyError:
                 # The transaction is still in use by its writer, which is about to let it go: it is
                 # tried again.
                 return committables[index:]

@@ -64,9 +64,9 @@ class JdbcSource(Source):
         """A split for each part."""
         return FixedSplitEnumerator(context, self._splits, restored)
 
-    def read_again(self, ends: dict[str, Any]) -> Source:
+    def bounded_replay(self, ends: dict[str, Any]) -> Source:
         """Return this source if the database can enforce that the query only reads."""
-        return self if self._query.database.enforces_read_only else super().read_again(ends)
+        return self if self._query.database.enforces_read_only else super().bounded_replay(ends)
 
     def _splits(self) -> list[QuerySplit]:
         parts = [()] if self._parameters is None else self._parameters.get_parameter_values()

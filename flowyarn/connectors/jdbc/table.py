@@ -21,7 +21,7 @@ from flowyarn.connectors.jdbc.statement import Statement, Values
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import InputError, SqlError
 from flowyarn.records.batch import RecordBatch
-from flowyarn.table.connectors.base import Accepts, Connector, milliseconds, number
+from flowyarn.table.connectors.base import Connector, SinkChangelogMode, milliseconds, number
 from flowyarn.table.formats import base as formats
 from flowyarn.table.runtime.evaluation.types import record_type
 from flowyarn.table.runtime.operators.lookup import LookupCache, TableLookup
@@ -85,9 +85,9 @@ class JdbcTable(Connector):
             )
         self._cache(table)
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         """The latest row of each key, if there is a key."""
-        return Accepts.UPSERTS if table.schema.primary_key else Accepts.INSERTS
+        return SinkChangelogMode.UPSERTS if table.schema.primary_key else SinkChangelogMode.INSERTS
 
     def _connection(self, table: TableDescriptor) -> JdbcConnectionOptions:
         builder = JdbcConnectionOptions.JdbcConnectionOptionsBuilder()

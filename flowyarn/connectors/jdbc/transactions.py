@@ -47,7 +47,7 @@ class Transaction:
         return f"{self.sink}/{self.branch}"
 
 
-class Busy(Exception):
+class TransactionBusyError(Exception):
     """Another connection is at the transaction at this moment."""
 
 
@@ -140,7 +140,7 @@ class PostgresTransactions:
             # The classes of a driver's errors are not known here, but all have a code.
             state = getattr(error, "sqlstate", None)
             if state == "55006":  # object_in_use: the writer's connection still has the transaction
-                raise Busy from error
+                raise TransactionBusyError from error
             if state != "42704":  # undefined_object: there is no such transaction
                 raise
             if commit:
@@ -197,7 +197,7 @@ class XaTransactions:
             if number != self._UNKNOWN:
                 raise
             if str(transaction) in map(str, self.prepared(cursor)):
-                raise Busy from error
+                raise TransactionBusyError from error
             if commit:
                 logger.info("a transaction was committed before name=%s", transaction)
 

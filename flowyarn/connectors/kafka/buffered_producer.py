@@ -50,7 +50,7 @@ _AGAINST_IDEMPOTENCE: Final = {
     "retries",
 }
 #: The client's limits are set out of reach, since it would refuse single messages in the middle of
-#: a batch. `Outlet` keeps the limits instead.
+#: a batch. `BufferedProducer` keeps the limits instead.
 _LIMITS: Final = {"queue.buffering.max.kbytes": 1 << 30, "queue.buffering.max.messages": 10_000_000}
 
 
@@ -73,7 +73,7 @@ class _Reports:
             self.failure = error, ""
 
 
-class Outlet:
+class BufferedProducer:
     """A producer that makes its caller wait when brokers are slow, and raises errors soon.
 
     Args:
@@ -112,7 +112,7 @@ class Outlet:
             OutputError: there are none, or not for us.
         """
         if topic is None:
-            self.patiently(lambda: self._producer.cluster_id(5.0))
+            self.with_retry(lambda: self._producer.cluster_id(5.0))
         else:
             self.partitions(topic)
 
@@ -122,12 +122,12 @@ class Outlet:
         Raises:
             OutputError: there is no such topic, or not for us.
         """
-        metadata = self.patiently(lambda: self._producer.list_topics(topic, 5.0)).topics[topic]
+        metadata = self.with_retry(lambda: self._producer.list_topics(topic, 5.0)).topics[topic]
         if metadata.error is not None:
             raise explained(metadata.error, topic)
         return sorted(metadata.partitions)
 
-    def patiently(self, ask: Callable[[], T]) -> T:
+    def with_retry(self, ask: Callable[[], T]) -> T:
         """Ask something of brokers until they answer.
 
         Raises:
@@ -146,7 +146,7 @@ class Outlet:
         Raises:
             OutputError: brokers refuse, or do not answer.
         """
-        self.patiently(lambda: self._producer.init_transactions(5.0))
+        self.with_retry(lambda: self._producer.init_transactions(5.0))
 
     def begin_transaction(self) -> None:
         """All messages that are sent from now on belong to one transaction."""

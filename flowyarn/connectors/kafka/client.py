@@ -156,7 +156,7 @@ def is_passing(error: KafkaError) -> bool:
 
 
 def request(
-    admin: AdminClient, connection: Connection, ask: Callable[[], T], patience_s: float
+    admin: AdminClient, connection: Connection, ask: Callable[[], T], retry_timeout_s: float
 ) -> T:
     """What the cluster answers, asked again while it cannot be reached.
 
@@ -164,7 +164,7 @@ def request(
         admin: the client that `ask` uses.
         connection: what its `error_cb` tells.
         ask: sends the request and waits for the answer.
-        patience_s: for how long to try, in seconds.
+        retry_timeout_s: for how long to try, in seconds.
 
     Raises:
         InputError: there was no way to the cluster in that time, or it refuses the login.
@@ -172,7 +172,7 @@ def request(
     """
     from confluent_kafka import KafkaException
 
-    until = time.monotonic() + patience_s
+    until = time.monotonic() + retry_timeout_s
     while True:
         try:
             return ask()

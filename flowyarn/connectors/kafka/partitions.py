@@ -84,16 +84,16 @@ class Cluster:
 
     Args:
         properties: in librdkafka's spelling.
-        patience_s: for how long it is tried to reach the cluster, in seconds.
+        retry_timeout_s: for how long it is tried to reach the cluster, in seconds.
     """
 
-    def __init__(self, properties: Mapping[str, str], patience_s: float) -> None:
+    def __init__(self, properties: Mapping[str, str], retry_timeout_s: float) -> None:
         from confluent_kafka.admin import AdminClient
 
         self._connection = Connection(properties)
         self._group = properties.get("group.id", "")
         self._committed_only = properties.get("isolation.level") == "read_committed"
-        self._patience_s = patience_s
+        self._retry_timeout_s = retry_timeout_s
         self._admin = make_client(
             AdminClient,
             {
@@ -214,7 +214,7 @@ class Cluster:
 
         address = self._connection.address
         try:
-            return request(self._admin, self._connection, ask, self._patience_s)
+            return request(self._admin, self._connection, ask, self._retry_timeout_s)
         except KafkaException as raised:
             error = raised.args[0]
             if error.name() == "UNKNOWN_TOPIC_OR_PART":

@@ -23,8 +23,8 @@ from flowyarn.connectors.kafka.fetcher import Fetcher, ReaderSettings
 from flowyarn.connectors.kafka.partitions import KafkaPartitionSplit
 from flowyarn.connectors.kafka.records import (
     Decoder,
+    DeserializationFailure,
     KafkaRecordDeserializationSchema,
-    UnreadableRecord,
     batch_of,
     place,
 )
@@ -299,7 +299,9 @@ class KafkaReader(SourceReader[KafkaPartitionSplit]):
             return InputStatus.MORE_AVAILABLE
         return SplitBatch(split_id, batch, side=side)
 
-    def _leave_out(self, unreadable: list[UnreadableRecord]) -> tuple[str, RecordBatch] | None:
+    def _leave_out(
+        self, unreadable: list[DeserializationFailure]
+    ) -> tuple[str, RecordBatch] | None:
         """Count records that cannot be read, and give them to the side output, if there is one."""
         if not self._errors.get_count():
             first = unreadable[0]

@@ -45,8 +45,8 @@ class KafkaRecord(NamedTuple):
     headers: Sequence[tuple[str, bytes | None]]
 
 
-class UnreadableRecord(NamedTuple):
-    """A message that its deserialiser could not read (`side_output_unreadable_records`).
+class DeserializationFailure(NamedTuple):
+    """A message that its deserialiser could not read (`side_output_deserialization_errors`).
 
     Attributes:
         record: the message; key and value are bytes.
@@ -185,7 +185,9 @@ class Decoder:
             return None
         return RecordBatch(None, columns, _timestamps(messages), type_info=self._type)
 
-    def batch(self, messages: list[Message]) -> tuple[RecordBatch | None, list[UnreadableRecord]]:
+    def batch(
+        self, messages: list[Message]
+    ) -> tuple[RecordBatch | None, list[DeserializationFailure]]:
         """The records of messages of one partition, and those that cannot be read.
 
         There is no batch where all are left out.
@@ -193,7 +195,7 @@ class Decoder:
         Raises:
             InputError: a message cannot be read; names its topic, partition and offset.
         """
-        unreadable: list[UnreadableRecord] = []
+        unreadable: list[DeserializationFailure] = []
         try:
             rows = self._rows(messages)
         except _NOT_THE_MESSAGE:
@@ -216,7 +218,7 @@ class Decoder:
         times = _timestamps(messages)
         return RecordBatch(rows, None, times, type_info=self._type, private=True), unreadable
 
-    def _row(self, message: Message, unreadable: list[UnreadableRecord]) -> Any:
+    def _row(self, message: Message, unreadable: list[DeserializationFailure]) -> Any:
         """The record of a message; None where it is left out, or cannot be read."""
         record = record_of(message)
         try:
@@ -225,7 +227,7 @@ class Decoder:
             raise
         except Exception as error:
             said = str(error) if isinstance(error, FlowyarnError) else repr(error)
-            unreadable.append(UnreadableRecord(record, said))
+            unreadable.append(DeserializationFailure(record, said))
             return None
 
     def _rows(self, messages: list[Message]) -> list[Any]:
@@ -277,7 +279,7 @@ def record_of(message: Message) -> KafkaRecord:
     )
 
 
-def batch_of(unreadable: list[UnreadableRecord]) -> RecordBatch:
+def batch_of(unreadable: list[DeserializationFailure]) -> RecordBatch:
     """Messages that cannot be read, as records."""
     times = array("q", [one.record.timestamp or NO_TIMESTAMP for one in unreadable])
     return RecordBatch(unreadable, None, times, private=True)

@@ -11,7 +11,7 @@ from flowyarn.io.base import Committer, Sink, SinkWriter, SinkWriterContext
 from flowyarn.records.batch import RecordBatch
 
 
-class LatestRowsSink(Sink):
+class ReducingUpsertSink(Sink):
     """Holds rows back, the last one of each key, and writes them together.
 
     Nothing is held back over a checkpoint: so the inner sink's guarantee holds.

@@ -115,16 +115,16 @@ class KafkaSink(Sink, SupportsPreprocessing):
     ) -> SinkWriter:
         """The writer of a subtask; it has no state."""
         # Imported late: these modules load the client, which only tasks need.
-        from flowyarn.connectors.kafka.buffered_producer import Outlet
+        from flowyarn.connectors.kafka.buffered_producer import BufferedProducer
         from flowyarn.connectors.kafka.sink_writer import KafkaWriter, TransactionWriter
 
         if not self.two_phase:
             flushes = self._guarantee is not DeliveryGuarantee.NONE
             return KafkaWriter(self._settings, self._schema, context, flushes)
 
-        def make(transactional_id: str, timeout_ms: int) -> Outlet:
+        def make(transactional_id: str, timeout_ms: int) -> BufferedProducer:
             settings = {"transactional.id": transactional_id, TIMEOUT: timeout_ms}
-            outlet = Outlet({**self._settings, **settings}, context.user_code)
+            outlet = BufferedProducer({**self._settings, **settings}, context.user_code)
             outlet.connect(self._schema.topic)
             outlet.init_transactions()
             return outlet

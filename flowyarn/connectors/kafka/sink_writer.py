@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from itertools import repeat
 from typing import Any, Final
 
-from flowyarn.connectors.kafka.buffered_producer import Outlet
+from flowyarn.connectors.kafka.buffered_producer import BufferedProducer
 from flowyarn.connectors.kafka.record_serialization import (
     KafkaPartitioner,
     KafkaRecordSerializationSchema,
@@ -62,7 +62,7 @@ class _Sender:
         """What the records of a batch become."""
         return self._schema.messages(batch.rows(), batch.timestamps)
 
-    def send(self, outlet: Outlet, all_messages: Sequence[Messages]) -> None:
+    def send(self, outlet: BufferedProducer, all_messages: Sequence[Messages]) -> None:
         """Send messages, in order."""
         for messages in all_messages:
             chosen = None
@@ -72,7 +72,7 @@ class _Sender:
             self._records.inc(len(messages.values))
 
     def _choose(
-        self, partitioner: KafkaPartitioner, outlet: Outlet, messages: Messages
+        self, partitioner: KafkaPartitioner, outlet: BufferedProducer, messages: Messages
     ) -> list[int]:
         """Ask where each message goes."""
         topic, now_ms = messages.topic, self._clock.now_ms()
@@ -112,7 +112,7 @@ class KafkaWriter(SinkWriter):
         self._context = context
         self._flushes = flushes
         self._sender = _Sender(schema, context)
-        self._outlet = Outlet(settings, context.user_code)
+        self._outlet = BufferedProducer(settings, context.user_code)
         self._outlet.connect(schema.topic)
         context.call_later(LOOK_INTERVAL_MS, self._look)
 
@@ -134,15 +134,15 @@ class KafkaWriter(SinkWriter):
 
 
 @dataclass(frozen=True)
-class Prepared:
+class InitializedProducer:
     """A producer that owns a transactional id and has not begun to write."""
 
     id: str
     generation: int
-    outlet: Outlet
+    outlet: BufferedProducer
 
 
-class ProducerMaker:
+class ProducerFactory:
     """Makes a new producer for each transaction, ahead, on threads beside the one that writes.
 
     A producer that went on with a second transaction would have it committed when the commit of the
@@ -161,7 +161,7 @@ class ProducerMaker:
     def __init__(
         self,
         name: Callable[[int], str],
-        make: Callable[[str, int], Outlet],
+        make: Callable[[str, int], BufferedProducer],
         client: TransactionClient,
         timeout_ms: int,
     ) -> None:
@@ -180,7 +180,7 @@ class ProducerMaker:
         """Take an id back whose transaction is to be committed."""
         self._used.append(transactional_id)
 
-    def take(self, timeout_s: float) -> Prepared | None:
+    def take(self, timeout_s: float) -> InitializedProducer | None:
         """The next producer; None if there is none in that time.
 
         Raises:
@@ -215,8 +215,8 @@ class ProducerMaker:
         for future in self._coming:
             future.add_done_callback(lambda _: self._client.close())
 
-    def _begin(self) -> Future[Prepared]:
-        future: Future[Prepared] = Future()
+    def _begin(self) -> Future[InitializedProducer]:
+        future: Future[InitializedProducer] = Future()
 
         def work() -> None:
             try:
@@ -227,11 +227,11 @@ class ProducerMaker:
         threading.Thread(target=work, name="kafka-producer", daemon=True).start()
         return future
 
-    def _next(self) -> Prepared:
+    def _next(self) -> InitializedProducer:
         with self._choosing:
             name, generation = self._free_id()
         outlet = self._make(name, timeout_of(generation, self._timeout_ms))
-        return Prepared(name, generation, outlet)
+        return InitializedProducer(name, generation, outlet)
 
     def _free_id(self) -> tuple[str, int]:
         """An id whose transaction is committed, or a new one; and which use of it this is."""
@@ -254,7 +254,7 @@ class TransactionWriter(SinkWriter):
 
     Args:
         client: asks for the identity of a transaction.
-        make: see `ProducerMaker`.
+        make: see `ProducerFactory`.
     """
 
     def __init__(
@@ -262,7 +262,7 @@ class TransactionWriter(SinkWriter):
         schema: KafkaRecordSerializationSchema,
         context: SinkWriterContext,
         client: TransactionClient,
-        make: Callable[[str, int], Outlet],
+        make: Callable[[str, int], BufferedProducer],
         prefix: str,
         timeout_ms: int,
     ) -> None:
@@ -274,8 +274,8 @@ class TransactionWriter(SinkWriter):
         def name(number: int) -> str:
             return name_of(prefix, operator, attempt, context.subtask_index, number)
 
-        self._maker = ProducerMaker(name, make, client, timeout_ms)
-        self._open: Prepared | None = None
+        self._maker = ProducerFactory(name, make, client, timeout_ms)
+        self._open: InitializedProducer | None = None
         #: Messages that arrived before the next producer was ready, and their size.
         self._early: list[Messages] = []
         self._early_bytes = 0
@@ -314,7 +314,7 @@ class TransactionWriter(SinkWriter):
         early, self._early, self._early_bytes = self._early, [], 0
         self._sender.send(self._open.outlet, early)
 
-    def _wait_for_next(self) -> Prepared:
+    def _wait_for_next(self) -> InitializedProducer:
         while True:
             with self._context.user_code():
                 prepared = self._maker.take(WAIT_S)
@@ -335,7 +335,7 @@ class TransactionWriter(SinkWriter):
         self._open = None
         self._maker.use_again(written.id)
 
-    def _identity(self, written: Prepared) -> Transaction:
+    def _identity(self, written: InitializedProducer) -> Transaction:
         topics = tuple(sorted(written.outlet.topics))
         try:
             with self._context.user_code():

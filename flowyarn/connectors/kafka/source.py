@@ -102,7 +102,7 @@ class KafkaSource(Source):
         # librdkafka's default; Java's client has the other one. (differences.md says why.)
         self._properties.setdefault("isolation.level", "read_committed")
         self._client_id_prefix = own["client.id.prefix"]
-        self._patience_s = _number(own, "default.api.timeout.ms") / 1000
+        self._retry_timeout_s = _number(own, "default.api.timeout.ms") / 1000
         interval_ms = _number(own, "partition.discovery.interval.ms")
         self._interval_ms = interval_ms if interval_ms > 0 and stopping is None else None
         self._commit_on_checkpoints = own["commit.offsets.on.checkpoint"] == "true"
@@ -124,7 +124,7 @@ class KafkaSource(Source):
     ) -> KafkaEnumerator:
         return KafkaEnumerator(
             context,
-            partial(Cluster, self._client_properties("enumerator"), self._patience_s),
+            partial(Cluster, self._client_properties("enumerator"), self._retry_timeout_s),
             self._subscription,
             self._starting,
             self._stopping,
@@ -147,12 +147,12 @@ class KafkaSource(Source):
         )
         return KafkaReader(context, self._schema, settings)
 
-    def read_again(self, ends: dict[str, Any]) -> KafkaSource:
+    def bounded_replay(self, ends: dict[str, Any]) -> KafkaSource:
         """See Source: each partition to where it ends now."""
         again = copy(self)
         # Brokers may create a missing topic when a client asks for its metadata.
         again._properties = {**self._properties, "allow.auto.create.topics": "false"}
-        cluster = Cluster(again._client_properties("again"), self._patience_s)
+        cluster = Cluster(again._client_properties("again"), self._retry_timeout_s)
         partitions = cluster.partitions(self._subscription)
         new = [one for one in partitions if str(one) not in ends]
         if new:
@@ -294,26 +294,26 @@ class KafkaSourceBuilder:
         self._schema = record_deserializer
         return self
 
-    def skip_unreadable_records(self) -> KafkaSourceBuilder:
+    def skip_deserialization_errors(self) -> KafkaSourceBuilder:
         """Leave out records that the deserialiser cannot read, and count them.
 
-        The metric is `numRecordsInErrors`. Without this, or `side_output_unreadable_records`, the
-        first one fails the job.
+        The metric is `numRecordsInErrors`. Without this, or `side_output_deserialization_errors`,
+        the first one fails the job.
         """
         self._skips_unreadable = True
         return self
 
-    def side_output_unreadable_records(self, output_tag: OutputTag) -> KafkaSourceBuilder:
+    def side_output_deserialization_errors(self, output_tag: OutputTag) -> KafkaSourceBuilder:
         """Send records that the deserialiser cannot read to a side output, and count them.
 
-        `stream.get_side_output(output_tag)` has them, as `UnreadableRecord`s.
+        `stream.get_side_output(output_tag)` has them, as `DeserializationFailure`s.
         """
         if not isinstance(output_tag, OutputTag):
             raise ConfigurationError(
-                f"side_output_unreadable_records takes an OutputTag, not {output_tag!r}"
+                f"side_output_deserialization_errors takes an OutputTag, not {output_tag!r}"
             )
         self._unreadable_tag = output_tag.tag_id
-        return self.skip_unreadable_records()
+        return self.skip_deserialization_errors()
 
     def set_client_id_prefix(self, prefix: str) -> KafkaSourceBuilder:
         """What the clients are called in the brokers' logs, metrics and quotas."""

@@ -21,14 +21,20 @@ from flowyarn.connectors.kafka.record_serialization import (
     Messages,
 )
 from flowyarn.connectors.kafka.records import KafkaRecord, KafkaRecordDeserializationSchema
-from flowyarn.connectors.kafka.reducing_upsert_sink import LatestRowsSink
+from flowyarn.connectors.kafka.reducing_upsert_sink import ReducingUpsertSink
 from flowyarn.connectors.kafka.sink import KafkaSink
 from flowyarn.connectors.kafka.source import KafkaSource
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.errors import SqlError
 from flowyarn.io.base import DeliveryGuarantee, Sink
 from flowyarn.records.data_types import DataTypes, RowField
-from flowyarn.table.connectors.base import Accepts, Connector, choice, milliseconds, number
+from flowyarn.table.connectors.base import (
+    Connector,
+    SinkChangelogMode,
+    choice,
+    milliseconds,
+    number,
+)
 from flowyarn.table.formats import base as formats
 from flowyarn.table.formats.base import MessageFormat
 from flowyarn.table.table_descriptor import FormatDescriptor, TableDescriptor
@@ -138,9 +144,11 @@ class KafkaTable(Connector):
     def gives_changes(self, table: TableDescriptor) -> bool:
         return self._tells_changes(table)
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         """All changes, if the format can tell them."""
-        return Accepts.REPLACED if self.gives_changes(table) else Accepts.INSERTS
+        return (
+            SinkChangelogMode.REPLACED if self.gives_changes(table) else SinkChangelogMode.INSERTS
+        )
 
     def between_times(self, table: TableDescriptor) -> str | None:
         """As the format of values has it."""
@@ -259,7 +267,7 @@ class KafkaTable(Connector):
             )
         if chosen == "round-robin" and self.gives_changes(table):
             raise SqlError("sink.partitioner = 'round-robin' would mix up the changes of a row")
-        return OneEach() if chosen == "fixed" or self._writes_changes(table) else None
+        return FixedPartitioner() if chosen == "fixed" or self._writes_changes(table) else None
 
     def _writes_changes(self, table: TableDescriptor) -> bool:
         """Whether the end of a row has to be in the partition that has its beginning."""
@@ -339,9 +347,9 @@ class UpsertKafkaTable(KafkaTable):
     def gives_changes(self, table: TableDescriptor) -> bool:
         return True
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         """The latest row of each key."""
-        return Accepts.UPSERTS
+        return SinkChangelogMode.UPSERTS
 
     def _key_fields(self, table: TableDescriptor) -> list[str]:
         return list(table.schema.primary_key)
@@ -357,7 +365,7 @@ class UpsertKafkaTable(KafkaTable):
         if max_rows:
             assert isinstance(type_info, RowTypeInfo)
             places = [type_info.get_field_names().index(key) for key in keys]
-            sink = LatestRowsSink(sink, places, max_rows, interval_ms)
+            sink = ReducingUpsertSink(sink, places, max_rows, interval_ms)
         return rows.sink_to(sink)
 
 
@@ -490,7 +498,7 @@ class _Chosen(SerializationSchema):
         return self._schema.serialize_all(elements)
 
 
-class OneEach(KafkaPartitioner):
+class FixedPartitioner(KafkaPartitioner):
     """Each subtask writes to one partition."""
 
     def open(self, parallel_instance_id: int, parallel_instances: int) -> None:

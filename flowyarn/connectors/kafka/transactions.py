@@ -59,7 +59,7 @@ _NOT_AUTHORIZED: Final = 53
 _PAUSE_S: Final = 0.02
 _PAUSE_S_MAX: Final = 0.5
 #: How long one call goes on trying, s, before its caller has to decide.
-PATIENCE_S: Final = 5.0
+RETRY_TIMEOUT_S: Final = 5.0
 
 
 class Unavailable(Exception):
@@ -181,7 +181,7 @@ class TransactionClient:
         Raises:
             Unavailable: Kafka does not say now.
         """
-        return self._patiently(lambda: self._coordinators.describe(transactional_id))
+        return self._with_retry(lambda: self._coordinators.describe(transactional_id))
 
     def clear(self, prefix: str, operator: str, is_later: Callable[[str], bool]) -> int:
         """Abort what earlier attempts of a sink have left open, and lock out who still writes.
@@ -195,7 +195,7 @@ class TransactionClient:
         """
         # The whole name has to match: "orders" must not clear the ids of "orders-eu".
         ours = re.compile(re.escape(f"{prefix}-{operator}-") + r"([0-9a-f]+)-\d+-\d+")
-        listed = self._patiently(lambda: list(self._coordinators.names()))
+        listed = self._with_retry(lambda: list(self._coordinators.names()))
         count = 0
         for name, state in listed:
             match = ours.fullmatch(name)
@@ -226,10 +226,10 @@ class TransactionClient:
                 raise Unavailable(f"Kafka answers with error {answer}")
             return answer
 
-        return self._patiently(ask)
+        return self._with_retry(ask)
 
-    def _patiently(self, call: Callable[[], T]) -> T:
-        end, pause_s = self._now() + PATIENCE_S, _PAUSE_S
+    def _with_retry(self, call: Callable[[], T]) -> T:
+        end, pause_s = self._now() + RETRY_TIMEOUT_S, _PAUSE_S
         while True:
             try:
                 return call()

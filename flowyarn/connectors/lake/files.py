@@ -1,6 +1,6 @@
 """Data files of lake tables: what is known of one, how they are called, and which are nobody's.
 
-A sink's files lie in a folder of its own below the table, and their paths say who wrote them and
+A sink's files lie in a directory of its own below the table, and their paths say who wrote them and
 when:
 
     <table>/<sink id>/<subtask>-<attempt>/<last checkpoint before it>-<number>.parquet
@@ -87,10 +87,10 @@ def not_committed(files: Sequence[DataFile], known: Collection[str]) -> list[Dat
     return [*left, *[one for one in files if isinstance(one, Replacement)]]
 
 
-def attempt_folder(table_folder: str, context: SinkWriterContext) -> str:
-    """The folder for the files of one try of a subtask."""
+def attempt_directory(table_directory: str, context: SinkWriterContext) -> str:
+    """The directory for the files of one try of a subtask."""
     attempt = context.attempt_id[:_ATTEMPT_DIGITS]
-    return fs.join(table_folder, context.sink_id, f"{context.subtask_index}-{attempt}")
+    return fs.join(table_directory, context.sink_id, f"{context.subtask_index}-{attempt}")
 
 
 def file_name(checkpoint_id: int, number: int) -> str:
@@ -99,7 +99,7 @@ def file_name(checkpoint_id: int, number: int) -> str:
 
 
 def remove_abandoned(
-    table_folder: str,
+    table_directory: str,
     sink_id: str,
     committed_id: int,
     known: Collection[str],
@@ -108,18 +108,18 @@ def remove_abandoned(
     """Remove what writers of a sink began and nobody will commit; says how many files that were.
 
     Args:
-        table_folder: where the sinks' folders are.
+        table_directory: where the sinks' directories are.
         sink_id: the sink.
         committed_id: the last checkpoint of it that is in the table; 0 if there is none.
         known: paths of files that somebody may still commit.
         is_later: see `Sink.clean_up`.
     """
-    folder, removed = fs.join(table_folder, sink_id), 0
-    for attempt in fs.names(folder):
+    directory, removed = fs.join(table_directory, sink_id), 0
+    for attempt in fs.names(directory):
         if is_later(attempt.partition("-")[2]):
             continue
-        for name in fs.names(fs.join(folder, attempt)):
-            path = fs.join(folder, attempt, name)
+        for name in fs.names(fs.join(directory, attempt)):
+            path = fs.join(directory, attempt, name)
             if int(name.partition("-")[0]) >= committed_id and path not in known:
                 fs.remove(path)
                 removed += 1

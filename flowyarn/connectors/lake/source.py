@@ -39,7 +39,7 @@ from flowyarn.records.data_types import RowType
 _PART_BYTES_MIN: Final = 1024
 
 
-class Growth(NamedTuple):
+class IncrementalScanResult(NamedTuple):
     """What has come to a table.
 
     Attributes:
@@ -55,7 +55,7 @@ class TableHistory(ABC):
     """Tells how a table has grown. Called on a thread of its own, which may wait."""
 
     @abstractmethod
-    def since(self, seen: Any) -> Growth:
+    def since(self, seen: Any) -> IncrementalScanResult:
         """What has come since a former look; None: what there is to begin with.
 
         Raises:
@@ -102,7 +102,7 @@ class LakeSource(Source):
     def get_produced_type(self) -> TypeInformation:
         return self.row_type.to_type_info()
 
-    def leads_event_time(self, split: Any) -> bool:
+    def uses_enumerator_watermarks(self, split: Any) -> bool:
         return True
 
     def create_enumerator(
@@ -165,10 +165,10 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         if not self._complete:
             self._context.call_async(self._look, self._looked, period_ms=self._interval_ms)
 
-    def _look(self) -> Growth:
+    def _look(self) -> IncrementalScanResult:
         return self._history.since(self._seen)
 
-    def _looked(self, growth: Growth | None, error: BaseException | None) -> None:
+    def _looked(self, growth: IncrementalScanResult | None, error: BaseException | None) -> None:
         if error is not None:
             raise error
         assert growth is not None
@@ -185,7 +185,7 @@ class LakeEnumerator(SplitEnumerator[LakeSplit]):
         self._complete = self._interval_ms is None
         self._serve()
 
-    def _shared_bytes(self, growth: Growth) -> int | None:
+    def _shared_bytes(self, growth: IncrementalScanResult) -> int | None:
         """The size of parts that keep all readers busy; None where the order of rows matters."""
         readers = self._context.parallelism
         if not self._context.batch or readers == 1:

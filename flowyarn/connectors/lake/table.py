@@ -43,7 +43,9 @@ class LakeTable(Connector, ABC):
     def has_watermarks(self, table: TableDescriptor) -> bool:
         return time_column(table) is not None
 
-    def narrowed(self, table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
+    def apply_filters(
+        self, table: TableDescriptor, conditions: Sequence[Expression]
+    ) -> TableDescriptor:
         """Leave out files that have no such rows."""
         return narrowed(table, conditions)
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from flowyarn.common.typeinfo import RowTypeInfo, TypeInformation
 from flowyarn.connectors.files.partitions import distinct_rows
 from flowyarn.connectors.files.sink import CountedFile
-from flowyarn.connectors.lake.files import DataFile, attempt_folder, file_name
+from flowyarn.connectors.lake.files import DataFile, attempt_directory, file_name
 from flowyarn.errors import ConfigurationError, TypeMismatchError
 from flowyarn.formats.column_files import ROW_GROUP_ROWS, stored_column
 from flowyarn.io import filesystems as fs
@@ -32,7 +32,7 @@ class Layout(ABC):
 
     Attributes:
         name: of the table, for errors.
-        folder: where sinks have their folders.
+        directory: where sinks have their directories.
         schema: the columns of the table's rows.
         stored: those that are in files, as Parquet is to have them.
         partition_keys: those from which `partition_columns` are made.
@@ -43,7 +43,7 @@ class Layout(ABC):
     """
 
     name: str
-    folder: str
+    directory: str
     schema: pa.Schema
     stored: pa.Schema
     partition_keys: Sequence[str]
@@ -146,7 +146,7 @@ class LakeWriter(SinkWriter):
         self._layout = layout
         self._context = context
         self._type = named_rows(context.input_type, layout.name)
-        self._folder = attempt_folder(layout.folder, context)
+        self._directory = attempt_directory(layout.directory, context)
         #: The last checkpoint before the current records. (The context has 0 until the next one
         #: comes.)
         self._after = context.restored_checkpoint_id or 0
@@ -173,7 +173,7 @@ class LakeWriter(SinkWriter):
             kind = _Kind(partition, keys)
             file = self._open.get(kind)
             if file is None:
-                path = fs.join(self._folder, file_name(self._after, self._count))
+                path = fs.join(self._directory, file_name(self._after, self._count))
                 self._count += 1
                 file = self._open[kind] = _OpenFile(path, stored, self._layout.codec)
             file.write(part)

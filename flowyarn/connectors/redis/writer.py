@@ -20,10 +20,10 @@ from flowyarn.connectors.redis.sink import (
 from flowyarn.errors import OutputError
 from flowyarn.io.base import SinkWriter
 from flowyarn.io.retry import (
-    PATIENCE_S,
-    START_PATIENCE_S,
+    RETRY_TIMEOUT_S,
+    START_RETRY_TIMEOUT_S,
     OutageLog,
-    growing_pauses,
+    exponential_backoff,
     sleep,
 )
 from flowyarn.records.batch import RecordBatch
@@ -48,7 +48,7 @@ class RedisWriter(SinkWriter):
         self._ttl = described.get_additional_ttl()
         self._outages = OutageLog(logging.getLogger(__name__))
         self._client = _client(config)
-        self._send([("PING",)], START_PATIENCE_S)
+        self._send([("PING",)], START_RETRY_TIMEOUT_S)
 
     def write_batch(self, batch: RecordBatch, watermark: int) -> None:
         rows = batch.rows()
@@ -58,7 +58,7 @@ class RedisWriter(SinkWriter):
             ]
             if self._command is RedisCommand.HSET and self._ttl is not None:
                 commands.append(("EXPIRE", self._name, str(self._ttl)))
-            self._send(commands, PATIENCE_S)
+            self._send(commands, RETRY_TIMEOUT_S)
 
     def _command_of(self, row: Any) -> Command:
         """What is sent for a record."""
@@ -74,19 +74,19 @@ class RedisWriter(SinkWriter):
             return "SETEX", key, str(self._ttl), value
         return self._command.value, key, value
 
-    def _send(self, commands: Sequence[Command], patience_s: float) -> None:
+    def _send(self, commands: Sequence[Command], retry_timeout_s: float) -> None:
         """Send commands until each is done, in order.
 
         Raises:
             OutputError: the server refuses one, or does none for so long.
         """
-        pauses = growing_pauses(patience_s)
+        pauses = exponential_backoff(retry_timeout_s)
         while True:
             done, error = self._try(commands)
             if error is None:
                 return
             if done:
-                pauses = growing_pauses(patience_s)
+                pauses = exponential_backoff(retry_timeout_s)
             commands = commands[done:]
             pause_s = next(pauses, None) if _is_passing(error) else None
             if pause_s is None:

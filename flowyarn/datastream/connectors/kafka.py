@@ -24,9 +24,9 @@ from flowyarn.connectors.kafka.record_serialization import (
     KafkaTopicSelector,
 )
 from flowyarn.connectors.kafka.records import (
+    DeserializationFailure,
     KafkaRecord,
     KafkaRecordDeserializationSchema,
-    UnreadableRecord,
 )
 from flowyarn.connectors.kafka.sink import KafkaSink, KafkaSinkBuilder
 from flowyarn.connectors.kafka.source import KafkaSource, KafkaSourceBuilder
@@ -52,5 +52,5 @@ __all__ = [
     "KafkaTopicPartition",
     "KafkaTopicSelector",
     "Semantic",
-    "UnreadableRecord",
+    "DeserializationFailure",
 ]

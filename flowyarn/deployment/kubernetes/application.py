@@ -36,13 +36,14 @@ def run_application(
         if store is None:
             raise UsageError(
                 "-pyreq, -pyarch: a program that runs on Kubernetes cannot bring them itself",
-                hint=f"set {options.KUBERNETES_UPLOAD_TARGET.key} to a folder that pods reach too, "
+                hint=f"set {options.KUBERNETES_UPLOAD_TARGET.key} to a directory that pods reach "
+                "too, "
                 "or have them in the image",
             )
         context = {**context, **kept_packages(context, store)}
     cluster = KubernetesCluster(configuration)
-    with tempfile.TemporaryDirectory(prefix="flowyarn-program-") as folder:
-        path = Path(folder, "program.zip")
+    with tempfile.TemporaryDirectory(prefix="flowyarn-program-") as directory:
+        path = Path(directory, "program.zip")
         said = package_program(program, arguments, context, imports, path)
         cluster.deploy(APPLICATION, said, path)
     return cluster.id, cluster.web_interface

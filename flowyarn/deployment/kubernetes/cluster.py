@@ -19,7 +19,7 @@ from flowyarn.config.file import LOGGING_FILE, find_config_dir
 from flowyarn.config.memory import MIB, kubernetes_job_manager_bytes
 from flowyarn.deployment.cluster_configuration import cluster_configuration
 from flowyarn.deployment.kubernetes.pods import job_manager_pod, task_manager_pod
-from flowyarn.deployment.status_line import WaitLine
+from flowyarn.deployment.status_line import StatusLine
 from flowyarn.errors import ClusterError, ClusterUnreachableError, ConfigurationError
 from flowyarn.hadoop.application_directory import APPLICATION_FILE, CONFIGURATION_FILE, SECRET_FILE
 from flowyarn.io.filesystems import copy_all, join, write_anew
@@ -47,7 +47,7 @@ _SECRET_BYTES_MAX: Final = 1 << 20
 _POLL_S: Final = 0.2
 #: How long to wait if the API server does not answer, or while an old object with the same name is
 #: being deleted (s).
-PATIENCE_S: Final = 60.0
+RETRY_TIMEOUT_S: Final = 60.0
 
 
 class KubernetesCluster:
@@ -102,7 +102,7 @@ class KubernetesCluster:
                     f"`kubectl delete deployment -n {self.namespace} {self.id}`",
                 ) from error
             raise
-        line = WaitLine()
+        line = StatusLine()
         try:
             owner = owner_of(created)
             self._create("secret", self._owned(owner, self.id, type="Opaque", data=files))
@@ -116,7 +116,7 @@ class KubernetesCluster:
 
     def _create(self, kind: str, body: dict[str, Any]) -> None:
         """Make an object; one of a cluster that was deleted just now may still have its name."""
-        for _ in range(round(PATIENCE_S / _POLL_S)):
+        for _ in range(round(RETRY_TIMEOUT_S / _POLL_S)):
             try:
                 self._api.create(kind, body)
                 return
@@ -182,9 +182,9 @@ class KubernetesCluster:
             options.TASKMANAGER_MEMORY.key: memory.removesuffix("i"),
             options.JOBMANAGER_MEMORY.key: f"{kubernetes_job_manager_bytes(configuration) // MIB}m",
         }
-        # The folders may be volumes of the user's pod template.
-        if folders := configuration.get(options.TMP_DIRS):
-            sizes[options.TMP_DIRS.key] = folders
+        # The directories may be volumes of the user's pod template.
+        if directories := configuration.get(options.TMP_DIRS):
+            sizes[options.TMP_DIRS.key] = directories
         application = {"mode": mode, "base-url": "", "name": self.id, "program": dict(program)}
         files = {
             CONFIGURATION_FILE: cluster_configuration(configuration, sizes).encode(),
@@ -204,14 +204,15 @@ class KubernetesCluster:
 
     def _uploaded(self, packed: bytes) -> str:
         """Where pods find a program that a Secret cannot hold."""
-        folder = self._configuration.get(options.KUBERNETES_UPLOAD_TARGET)
-        if folder is None:
+        directory = self._configuration.get(options.KUBERNETES_UPLOAD_TARGET)
+        if directory is None:
             raise ConfigurationError(
                 f"the program takes {len(packed) / 1e6:.1f} MB, more than a Secret holds (1 MB)",
-                hint=f"set {options.KUBERNETES_UPLOAD_TARGET.key} to a folder that pods reach too "
+                hint=f"set {options.KUBERNETES_UPLOAD_TARGET.key} to a directory that pods reach "
+                "too "
                 "(hdfs://, s3://), or have it in the image and name it local:///path/job.py",
             )
-        path = join(folder, f"{self.id}-{uuid.uuid4().hex}-{PROGRAM_FILE}")
+        path = join(directory, f"{self.id}-{uuid.uuid4().hex}-{PROGRAM_FILE}")
         write_anew(path, lambda file: copy_all(BytesIO(packed), file))
         return path
 
@@ -242,7 +243,8 @@ class KubernetesCluster:
                 raise ConfigurationError(
                     f"{options.HA_STORAGE_DIR.key} is not set",
                     detail="the next JobManager has to find the jobs of the one that led",
-                    hint="name a folder that all pods reach: hdfs://..., s3://..., or of a volume",
+                    hint="name a directory that all pods reach: hdfs://..., s3://..., or of a "
+                    "volume",
                 )
         elif replicas > 1:
             raise ConfigurationError(
@@ -272,7 +274,7 @@ class KubernetesCluster:
         service["metadata"]["annotations"] = annotations or {}
         return service
 
-    def _wait(self, line: WaitLine, since: str) -> None:
+    def _wait(self, line: StatusLine, since: str) -> None:
         """Until the JobManager is ready, saying what it waits for.
 
         Args:
@@ -289,7 +291,7 @@ class KubernetesCluster:
                 found = self._api.list("pod", selector)
                 asked_s = time.monotonic()
             except ClusterUnreachableError:
-                if time.monotonic() > asked_s + PATIENCE_S:
+                if time.monotonic() > asked_s + RETRY_TIMEOUT_S:
                     raise
                 time.sleep(_POLL_S)
                 continue
@@ -327,8 +329,8 @@ def _configuration_files() -> list[Path]:
     import os
 
     files = []
-    if (folder := find_config_dir(None)) is not None:
-        files.append(folder / LOGGING_FILE)
+    if (directory := find_config_dir(None)) is not None:
+        files.append(directory / LOGGING_FILE)
     if hadoop := os.environ.get("HADOOP_CONF_DIR"):
         files += [Path(hadoop, name) for name in ("core-site.xml", "hdfs-site.xml")]
     return [path for path in files if path.is_file()]

@@ -9,7 +9,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.archive_store import ArchiveStore
 from flowyarn.deployment.remote import RemoteExecutor
-from flowyarn.deployment.status_line import WaitLine
+from flowyarn.deployment.status_line import StatusLine
 from flowyarn.hadoop.hdfs import filesystem
 
 if TYPE_CHECKING:
@@ -18,10 +18,10 @@ if TYPE_CHECKING:
 
 def shared_store(configuration: Mapping[str, str]) -> FileStore | None:
     """Where pods find what is large, if `kubernetes.artifacts.local-upload-target` says."""
-    folder = Configuration(configuration).get(options.KUBERNETES_UPLOAD_TARGET)
-    if folder is None:
+    directory = Configuration(configuration).get(options.KUBERNETES_UPLOAD_TARGET)
+    if directory is None:
         return None
-    return ArchiveStore(filesystem(folder), folder, WaitLine().say)
+    return ArchiveStore(filesystem(directory), directory, StatusLine().say)
 
 
 class KubernetesSessionExecutor(RemoteExecutor):

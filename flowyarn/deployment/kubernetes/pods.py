@@ -17,10 +17,10 @@ from flowyarn.config.containers import container_variables
 from flowyarn.config.memory import MIB, kubernetes_job_manager_bytes, task_manager_bytes
 from flowyarn.errors import ConfigurationError
 from flowyarn.kubernetes.layout import (
-    CONFIGURATION_FOLDER,
+    CONFIGURATION_DIRECTORY,
     REST_PORT,
     RPC_PORT,
-    WORK_FOLDER,
+    WORK_DIRECTORY,
     labels_of,
 )
 from flowyarn.version import __version__
@@ -178,7 +178,9 @@ def _pod(role: _Role, cluster_id: str, configuration: Configuration) -> Object:
     image = get(options.KUBERNETES_IMAGE) or container.get("image") or f"flowyarn:{__version__}"
     container["image"] = image
     container["imagePullPolicy"] = get(options.KUBERNETES_PULL_POLICY)
-    script = _SCRIPT.format(role=role.name, configuration=CONFIGURATION_FOLDER, work=WORK_FOLDER)
+    script = _SCRIPT.format(
+        role=role.name, configuration=CONFIGURATION_DIRECTORY, work=WORK_DIRECTORY
+    )
     container["command"] = ["bash", "-c", script]
     container["terminationMessagePolicy"] = "FallbackToLogsOnError"
     # A template may also ask for other resources, such as GPUs.
@@ -188,7 +190,7 @@ def _pod(role: _Role, cluster_id: str, configuration: Configuration) -> Object:
     }
     container["env"] = [*container.get("env", ()), *_environ(role, configuration)]
     volumes: list[tuple[str, str, Object]] = [
-        ("flowyarn-configuration", CONFIGURATION_FOLDER, {"secret": {"secretName": cluster_id}}),
+        ("flowyarn-configuration", CONFIGURATION_DIRECTORY, {"secret": {"secretName": cluster_id}}),
         *(
             (f"flowyarn-secret-{number}", path, {"secret": {"secretName": name}})
             for number, (name, path) in enumerate(
@@ -249,8 +251,8 @@ def _environ(role: _Role, configuration: Configuration) -> list[Object]:
         *given,
         field("FLOW_POD_NAME", "metadata.name"),
         field("FLOW_POD_IP", "status.podIP"),
-        {"name": "FLOW_LOG_FILE", "value": f"{WORK_FOLDER}/log/{role.name}.log"},
-        {"name": "HADOOP_CONF_DIR", "value": CONFIGURATION_FOLDER},
+        {"name": "FLOW_LOG_FILE", "value": f"{WORK_DIRECTORY}/log/{role.name}.log"},
+        {"name": "HADOOP_CONF_DIR", "value": CONFIGURATION_DIRECTORY},
         {"name": "PYTHONUNBUFFERED", "value": "1"},
     ]
 

@@ -1,7 +1,7 @@
 """A program that runs on the cluster (application mode): what of it travels, and how it is called.
 
-All of it is one archive, unpacked as the folder `program` in the JobManager's container; paths in
-what the JobManager is told are relative to the container's folder.
+All of it is one archive, unpacked as the directory `program` in the JobManager's container; paths
+in what the JobManager is told are relative to the container's directory.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from flowyarn.client.packaging.requirements import (
 from flowyarn.client.program import Program
 from flowyarn.errors import ProgramError
 
-#: The name of the program's folder in the container.
-FOLDER = "program"
+#: The name of the program's directory in the container.
+DIRECTORY = "program"
 
 
 @dataclass
@@ -38,7 +38,7 @@ class _Archive:
     files: dict[str, Path] = field(default_factory=dict)
 
     def add(self, source: str, below: str) -> str:
-        """Have a file or folder travel; its path in the container."""
+        """Have a file or directory travel; its path in the container."""
         path = Path(source.removeprefix("file://")).expanduser().absolute()
         if not path.exists():
             raise ProgramError(
@@ -50,7 +50,7 @@ class _Archive:
                     self.files[f"{below}/{path.name}/{one.relative_to(path)}"] = one
         else:
             self.files[f"{below}/{path.name}"] = path
-        return f"{FOLDER}/{below}/{path.name}"
+        return f"{DIRECTORY}/{below}/{path.name}"
 
     def write(self, path: Path) -> None:
         """Write it as a zip."""
@@ -73,7 +73,7 @@ def package_program(
         arguments: its own.
         context: as its FLOWYARN_CONTEXT would be on this machine, but for archives and
             requirements: those are on the cluster already.
-        imports: what main() must be able to import: files and folders.
+        imports: what main() must be able to import: files and directories.
         path: the archive to be written.
 
     Returns:
@@ -87,7 +87,7 @@ def package_program(
     target, search = program.target, [_moved(archive, one) for one in program.search_paths]
     if "://" in program.target:  # with "local:///path" the program is in the image already
         target = program.target.partition("://")[2]
-    elif program.kind in ("file", "folder"):
+    elif program.kind in ("file", "directory"):
         target = archive.add(program.target, "main")
         for one in neighbours(Path(program.target)) if program.kind == "file" else ():
             archive.add(str(one), "main")
@@ -119,7 +119,7 @@ def _moved(archive: _Archive, search_path: str) -> str:
     for one in sorted(path.iterdir()):
         if one.suffix == ".py" or (one / "__init__.py").exists():
             archive.add(str(one), "main")
-    return f"{FOLDER}/main"
+    return f"{DIRECTORY}/main"
 
 
 def _importable(archive: _Archive, source: str, number: int) -> str:
@@ -128,7 +128,7 @@ def _importable(archive: _Archive, source: str, number: int) -> str:
     there = archive.add(source, below)
     path = Path(source)
     module = path.suffix == ".py" or (path / "__init__.py").exists()
-    return f"{FOLDER}/{below}" if module else there
+    return f"{DIRECTORY}/{below}" if module else there
 
 
 def _shipped(archive: _Archive, source: str) -> str:
@@ -141,10 +141,10 @@ def neighbours(script: Path) -> list[Path]:
 
     Found without running it: by its import statements.
     """
-    folder, beside, todo = script.parent, dict[str, Path](), [script]
+    directory, beside, todo = script.parent, dict[str, Path](), [script]
     while todo:
         for name in _imported(todo.pop()):
-            module, package = folder / f"{name}.py", folder / name
+            module, package = directory / f"{name}.py", directory / name
             path = module if module.exists() and not (package / "__init__.py").exists() else package
             if name in beside or not path.exists() or path == script:
                 continue
@@ -175,10 +175,10 @@ def kept_packages(context: Mapping[str, Any], store: FileStore) -> dict[str, Any
     """
     kept: dict[str, Any] = {
         "python_archives": [
-            (path, folder)
+            (path, directory)
             if is_url(path)
-            else (keep_archive(path, store), folder or Path(path).name)
-            for path, folder in context.get("python_archives") or ()
+            else (keep_archive(path, store), directory or Path(path).name)
+            for path, directory in context.get("python_archives") or ()
         ]
     }
     if requirements := context.get("python_requirements"):

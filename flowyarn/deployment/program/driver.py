@@ -17,7 +17,12 @@ from flowyarn.client.listener import set_listener
 from flowyarn.client.program import end_with_parent
 from flowyarn.datastream.context import CONTEXT_VARIABLE, get_context
 from flowyarn.deployment.program.interrupts import Interrupts
-from flowyarn.deployment.program.runner import TRIAL_VARIABLE, PlanShown, ProgramRun, start_program
+from flowyarn.deployment.program.runner import (
+    REHEARSAL_SPEC_VARIABLE,
+    PlanCaptured,
+    ProgramRun,
+    start_program,
+)
 from flowyarn.errors import FlowyarnError, JobError, ProgramError
 from flowyarn.system.error_text import describe, place_in_program, program_traceback
 from flowyarn.system.read_only import enter_read_only_mode_if_requested, warn_about_blocked_effects
@@ -50,7 +55,7 @@ def main() -> int:
         if per_job:
             _begin_early(context.configuration)
         start_program(run)
-    except PlanShown as shown:
+    except PlanCaptured as shown:
         return shown.exit_code
     except Terminated:
         run.interrupted(wished=False)
@@ -76,7 +81,7 @@ def main() -> int:
         return 1
     finally:
         run.close()
-        if TRIAL_VARIABLE not in os.environ:  # a rehearsal reports them as an error
+        if REHEARSAL_SPEC_VARIABLE not in os.environ:  # a rehearsal reports them as an error
             warn_about_blocked_effects(reported)
         if per_job:
             _abandon()

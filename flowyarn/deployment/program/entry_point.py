@@ -99,7 +99,7 @@ def _split_dotted(name: str) -> tuple[str, str]:
 
 
 def _contents(path: str) -> str:
-    """A folder or an archive, with the modules in it."""
+    """A directory or an archive, with the modules in it."""
     modules = sorted(module.name for module in pkgutil.iter_modules([path]))
     return f"{path}, which has the modules: {', '.join(modules)}" if modules else path
 

@@ -35,14 +35,14 @@ _DASHES = "-" * 62
 
 
 #: The environment variable with a `Trial`, as JSON.
-TRIAL_VARIABLE: Final = "FLOWYARN_TRIAL"
+REHEARSAL_SPEC_VARIABLE: Final = "FLOWYARN_REHEARSAL_SPEC"
 
 # The tools are in a higher layer, so they are loaded by name, as executors are.
 _DEBUG_HANDLER: Final = "flowyarn.tools.debug.process:debug_pipeline"
 _REHEARSAL_HANDLER: Final = "flowyarn.tools.rehearse.process:rehearse_pipeline"
 
 
-class PlanShown(BaseException):
+class PlanCaptured(BaseException):
     """Ends a program of `flow info`, `flow debug` or `flow rehearse`: its job is known.
 
     Args:
@@ -116,15 +116,15 @@ class ProgramRun:
         """`flow info`, `flow debug` and `flow rehearse` have seen enough now."""
         if failed_call := os.environ.pop("FLOWYARN_FAILED_CALL", ""):
             debug_pipeline = pkgutil.resolve_name(_DEBUG_HANDLER)
-            raise PlanShown(0 if debug_pipeline(Path(failed_call), pipeline) else 1)
-        if TRIAL_VARIABLE in os.environ:
+            raise PlanCaptured(0 if debug_pipeline(Path(failed_call), pipeline) else 1)
+        if REHEARSAL_SPEC_VARIABLE in os.environ:
             pkgutil.resolve_name(_REHEARSAL_HANDLER)(pipeline)
-            raise PlanShown
+            raise PlanCaptured
         if self.plan_only:
             if sys.stdout is sys.stderr:
                 sys.stdout = sys.__stdout__
             show_plan(pipeline, as_json=self.plan_only == "json")
-            raise PlanShown
+            raise PlanCaptured
         reject_write("run a job in an explicitly local or remote environment")
 
     def submitted(self, job_id: str, *cluster: str) -> None:
@@ -139,11 +139,11 @@ class ProgramRun:
         self.clients.append(reported)
         return reported
 
-    def suspended(self, job_id: str, folder: str) -> None:
+    def suspended(self, job_id: str, directory: str) -> None:
         """Say which command goes on with the job."""
         self.close()
         command = without_savepoint(self.command, self.arguments) if self.command else ["..."]
-        say_how_it_goes_on(job_id, folder, command)
+        say_how_it_goes_on(job_id, directory, command)
 
     # --------------------------------------------------------------------------- its end
 
@@ -207,7 +207,7 @@ def start_program(run: ProgramRun) -> None:
         from flowyarn.deployment.program.sql_program import run_sql_file
 
         run_sql_file(run.target)
-    elif run.kind == "folder":
+    elif run.kind == "directory":
         sys.argv = [run.target, *run.arguments]
         runpy.run_path(run.target, run_name="__main__")
     elif run.kind == "module":

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from flowyarn.errors import SqlError
 from flowyarn.table import EnvironmentSettings, TableEnvironment
-from flowyarn.table.session.executor import Statements
+from flowyarn.table.session.executor import StatementExecutor
 from flowyarn.table.sql.nodes import Insert, Node, Show, StatementSet, StopJob
 from flowyarn.table.sql.statements import parse_statements
 from flowyarn.table.sql.tokens import SqlText
@@ -19,7 +19,7 @@ def run_sql_file(path: str) -> None:
         SqlError: a statement is wrong; names file, line and column.
     """
     text = Path(path).read_text(encoding="utf-8")
-    statements = Statements(TableEnvironment.create(EnvironmentSettings.in_streaming_mode()))
+    statements = StatementExecutor(TableEnvironment.create(EnvironmentSettings.in_streaming_mode()))
     source = SqlText(text)
     try:
         for node in parse_statements(text):

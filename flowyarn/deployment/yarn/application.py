@@ -10,15 +10,15 @@ from typing import Any
 from flowyarn.client.program import Program
 from flowyarn.common.configuration import Configuration
 from flowyarn.deployment.archive_store import ArchiveStore
-from flowyarn.deployment.program.application import FOLDER, kept_packages, package_program
-from flowyarn.deployment.status_line import WaitLine
+from flowyarn.deployment.program.application import DIRECTORY, kept_packages, package_program
+from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.cluster_descriptor import (
     APPLICATION,
     Payload,
     YarnClusterDescriptor,
 )
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
-from flowyarn.deployment.yarn.yarn_cluster import flowyarn_folder
+from flowyarn.deployment.yarn.yarn_cluster import flowyarn_directory
 from flowyarn.hadoop.hdfs import filesystem
 
 
@@ -38,21 +38,21 @@ def run_application(
         FlowyarnError: the program cannot travel, or the cluster did not come up.
     """
     with (
-        tempfile.TemporaryDirectory(prefix="flowyarn-program-") as folder,
+        tempfile.TemporaryDirectory(prefix="flowyarn-program-") as directory,
         YarnClusterDescriptor(configuration) as descriptor,
     ):
-        path = Path(folder, "program.zip")
+        path = Path(directory, "program.zip")
         hadoop = HadoopConfiguration.load(configuration=configuration)
-        base = flowyarn_folder(Configuration(configuration), hadoop)
-        store = ArchiveStore(filesystem(base), base, WaitLine().say)
+        base = flowyarn_directory(Configuration(configuration), hadoop)
+        store = ArchiveStore(filesystem(base), base, StatusLine().say)
         context = {**context, **kept_packages(context, store)}
         said = package_program(program, arguments, context, imports, path)
         cluster = descriptor.deploy(
             Payload(
                 mode=APPLICATION,
                 attached=False,
-                files={FOLDER: str(path)},
-                archives=frozenset({FOLDER}),
+                files={DIRECTORY: str(path)},
+                archives=frozenset({DIRECTORY}),
                 program=said,
             )
         )

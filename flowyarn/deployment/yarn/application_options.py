@@ -82,8 +82,8 @@ def _reject_other_deployments(configuration: Configuration) -> None:
     keys = [key for key in values if key.startswith("high-availability.kubernetes.")]
     if configuration.get(options.HA_TYPE) == "kubernetes":
         keys.append(f"{options.HA_TYPE.key}: kubernetes")
-    if configuration.get(options.HA_START_EMPTY):
-        keys.append(options.HA_START_EMPTY.key)
+    if configuration.get(options.HA_SKIP_JOB_RECOVERY):
+        keys.append(options.HA_SKIP_JOB_RECOVERY.key)
     if configuration.contains(options.HA_CLUSTER_ID):
         keys.append(options.HA_CLUSTER_ID.key)
     if keys:

@@ -26,20 +26,20 @@ from flowyarn.deployment.yarn.preparation import Preparation
 from flowyarn.deployment.yarn.shipped_files import ShippedFiles, shipped_files
 from flowyarn.deployment.yarn.skein_client import CLASSES_FILE, ApplicationRequest
 from flowyarn.deployment.yarn.start_up import StartUp
-from flowyarn.deployment.yarn.yarn_cluster import APPLICATION_TAG, YarnCluster, skein_folder
+from flowyarn.deployment.yarn.yarn_cluster import APPLICATION_TAG, YarnCluster, skein_directory
 from flowyarn.errors import FlowyarnError
 from flowyarn.hadoop.application_directory import (
     APPLICATION_FILE,
     CONFIGURATION_FILE,
     FILE_SYSTEMS_VARIABLE,
-    HADOOP_FOLDER,
+    HADOOP_DIRECTORY,
     KEYTAB_FILE,
     KRB5_FILE,
     METASTORE_TOKEN_FILE,
     SECRET_FILE,
     SHIPPED_VARIABLE,
 )
-from flowyarn.hadoop.hdfs import PATIENCE_VARIABLE
+from flowyarn.hadoop.hdfs import RETRY_TIMEOUT_VARIABLE
 from flowyarn.hadoop.security.kerberos import principal
 from flowyarn.hadoop.security.tokens import RENEWED_VARIABLE, Credentials, write_private
 from flowyarn.system.standard_streams import say
@@ -124,11 +124,11 @@ class YarnClusterDescriptor:
             NoResourceError: it did not come up in time.
             ClusterError: YARN or HDFS refused, or the JobManager ended.
         """
-        with tempfile.TemporaryDirectory(prefix="flowyarn-yarn-") as folder:
-            shipped = shipped_files(self._configuration, Path(folder))
+        with tempfile.TemporaryDirectory(prefix="flowyarn-yarn-") as directory:
+            shipped = shipped_files(self._configuration, Path(directory))
             self._line.say("making the environment ready")
             environment = self._prepared.environment.result()
-            request = self._request(payload, environment, shipped, Path(folder))
+            request = self._request(payload, environment, shipped, Path(directory))
             self._warn_of_its_end()
             if self._options.unused_keys or self._is_zookeeper_configured:
                 self._line.clear()
@@ -215,21 +215,21 @@ class YarnClusterDescriptor:
         payload: Payload,
         environment: ShippedEnvironment,
         shipped: ShippedFiles,
-        folder: Path,
+        directory: Path,
     ) -> ApplicationRequest:
         get = self._configuration.get
         name = get(options.YARN_NAME) or _NAMES[payload.mode]
-        self._prepared.hadoop.pack(folder / "hadoop.zip")
+        self._prepared.hadoop.pack(directory / "hadoop.zip")
         both = {
             **environment.files,
-            HADOOP_FOLDER: str(folder / "hadoop.zip"),
-            CONFIGURATION_FILE: _written(folder / CONFIGURATION_FILE, self._cluster_conf()),
-            SECRET_FILE: _written(folder / SECRET_FILE, _new_secret()),
+            HADOOP_DIRECTORY: str(directory / "hadoop.zip"),
+            CONFIGURATION_FILE: _written(directory / CONFIGURATION_FILE, self._cluster_conf()),
+            SECRET_FILE: _written(directory / SECRET_FILE, _new_secret()),
         }
         hadoop = self._prepared.hadoop
         if hadoop.kerberos and (tokens := metastore_tokens(hadoop.user)):
-            write_private(folder / METASTORE_TOKEN_FILE, Credentials(tuple(tokens)).to_bytes())
-            both[METASTORE_TOKEN_FILE] = str(folder / METASTORE_TOKEN_FILE)
+            write_private(directory / METASTORE_TOKEN_FILE, Credentials(tuple(tokens)).to_bytes())
+            both[METASTORE_TOKEN_FILE] = str(directory / METASTORE_TOKEN_FILE)
         conf = find_config_dir(None)
         if conf is not None and (conf / LOGGING_FILE).is_file():
             both[LOGGING_FILE] = str(conf / LOGGING_FILE)
@@ -238,7 +238,7 @@ class YarnClusterDescriptor:
             "name": name,
             "attached": payload.attached,
             "base-url": self._prepared.base,
-            "staging-url": skein_folder(hadoop),
+            "staging-url": skein_directory(hadoop),
             "archives": [*environment.files.values(), self._prepared.skein_classes.result()],
             "minimum-task-managers": self.specification.minimum_task_managers,
             "task-manager": {
@@ -253,17 +253,17 @@ class YarnClusterDescriptor:
             },
             "program": dict(payload.program),
         }
-        described = _written(folder / APPLICATION_FILE, json.dumps(application, indent=2))
+        described = _written(directory / APPLICATION_FILE, json.dumps(application, indent=2))
         master = {**both, APPLICATION_FILE: described, **payload.files}
         master[CLASSES_FILE] = self._prepared.skein_classes.result()
-        self._prepared.hadoop.write_site_of_master(folder / "yarn-site.jar")
-        # Jars in the container's folder come before the node's configuration on the class path.
-        master["yarn-site.jar"] = str(folder / "yarn-site.jar")
-        patience = get(options.YARN_HDFS_PATIENCE)
+        self._prepared.hadoop.write_site_of_master(directory / "yarn-site.jar")
+        # Jars in the container's directory come before the node's configuration on the class path.
+        master["yarn-site.jar"] = str(directory / "yarn-site.jar")
+        patience = get(options.YARN_HDFS_RETRY_TIMEOUT)
         environ = {
             **environment.environ,
             SHIPPED_VARIABLE: "/".join(shipped.files),
-            PATIENCE_VARIABLE: str(math.ceil(patience.to_seconds())),
+            RETRY_TIMEOUT_VARIABLE: str(math.ceil(patience.to_seconds())),
         }
         file_systems = get(options.KERBEROS_FILE_SYSTEMS) or []
         if self._prepared.hadoop.kerberos:
@@ -286,7 +286,7 @@ class YarnClusterDescriptor:
             specification=self.specification,
             files=master | shipped.files,
             task_manager_files=both | shipped.files,
-            archives=frozenset({*environment.files, HADOOP_FOLDER})
+            archives=frozenset({*environment.files, HADOOP_DIRECTORY})
             | shipped.archives
             | payload.archives,
             master_script=check + self._master_script(python),

@@ -12,7 +12,7 @@ from flowyarn.client.listener import job_listener
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.archive_store import ArchiveStore
-from flowyarn.deployment.status_line import WaitLine
+from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.preparation import prepared
 from flowyarn.deployment.yarn.yarn_job_client import YarnJobClient
 from flowyarn.errors import ConfigurationError, ProgramError
@@ -59,7 +59,7 @@ class YarnSessionExecutor:
         return followed
 
     def file_store(self, configuration: Mapping[str, str]) -> FileStore:
-        """Where large files of its jobs go: into the session's folder."""
+        """Where large files of its jobs go: into the session's directory."""
         return _archives(_session(configuration))
 
     def plan(self, pipeline: Pipeline) -> str:
@@ -85,7 +85,7 @@ def _session(configuration: Mapping[str, str]) -> YarnCluster:
 
 
 def _archives(cluster: YarnCluster) -> FileStore:
-    return ArchiveStore(filesystem(cluster.base), cluster.base, WaitLine().say)
+    return ArchiveStore(filesystem(cluster.base), cluster.base, StatusLine().say)
 
 
 class YarnPerJobExecutor:
@@ -112,8 +112,8 @@ class YarnPerJobExecutor:
             _check_size(built, pipeline)
             _resume_lost_job(built, base, preparation.resource_manager)
             built.graph.cancel_on_client_exit = ends_with_client(built.graph, attached=attached)
-            with tempfile.TemporaryDirectory(prefix="flowyarn-job-") as folder:
-                path = Path(folder, JOB_FILE)
+            with tempfile.TemporaryDirectory(prefix="flowyarn-job-") as directory:
+                path = Path(directory, JOB_FILE)
                 write_job(path, built.graph, built.blobs)
                 payload = Payload(mode=PER_JOB, attached=attached, files={JOB_FILE: str(path)})
                 descriptor = YarnClusterDescriptor(values, preparation=preparation)

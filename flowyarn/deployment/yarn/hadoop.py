@@ -37,12 +37,12 @@ class HadoopConfiguration:
     """A cluster as its configuration describes it.
 
     Attributes:
-        folder: where the files are.
+        directory: where the files are.
         values: all keys of the files, as written.
         user: on whose behalf HDFS and YARN are asked.
     """
 
-    folder: Path
+    directory: Path
     values: Mapping[str, str]
     user: str
 
@@ -68,13 +68,13 @@ class HadoopConfiguration:
                 "Hadoop proxy users (HADOOP_PROXY_USER) are not supported",
                 hint="unset the variable, and submit as the user who will own the application",
             )
-        folder = _folder(environ)
+        directory = _directory(environ)
         values: dict[str, str] = {}
         for name in _FILES:
-            path = folder / name
+            path = directory / name
             if path.is_file():
                 values.update(site_files.read(path))
-        found = cls(folder, values, environ.get("HADOOP_USER_NAME") or user_name())
+        found = cls(directory, values, environ.get("HADOOP_USER_NAME") or user_name())
         # A process with tokens needs no ticket: it is a container, whose user YARN knows.
         if not found.kerberos or FILE_VARIABLE in environ:
             return found
@@ -106,8 +106,8 @@ class HadoopConfiguration:
         if not url or url.startswith("file:"):
             raise ConfigurationError(
                 "the default file system of Hadoop is not one that all nodes see",
-                detail=f"fs.defaultFS in {self.folder / 'core-site.xml'} is {url or 'not set'}",
-                hint="HADOOP_CONF_DIR must be the folder of the cluster's configuration",
+                detail=f"fs.defaultFS in {self.directory / 'core-site.xml'} is {url or 'not set'}",
+                hint="HADOOP_CONF_DIR must be the directory of the cluster's configuration",
             )
         return url
 
@@ -155,7 +155,7 @@ class HadoopConfiguration:
 
     def write_site_of_master(self, path: Path) -> None:
         """Write a jar with the yarn-site.xml of skein's ApplicationMaster."""
-        site = self.folder / "yarn-site.xml"
+        site = self.directory / "yarn-site.xml"
         values = site_files.read(site) if site.is_file() else {}
         # skein requests containers with its heartbeats, whose interval is half of this value.
         values["yarn.am.liveness-monitor.expiry-interval-ms"] = "1000"
@@ -169,7 +169,7 @@ class HadoopConfiguration:
         """Write an archive of the files: nodes may have others, or tell containers of none."""
         with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as archive:
             for name in _FILES:
-                file = self.folder / name
+                file = self.directory / name
                 if site_files.has_includes(file):
                     archive.writestr(name, site_files.content(site_files.read(file)))
                 elif file.is_file():
@@ -192,7 +192,7 @@ def check_tools(environ: Mapping[str, str] | None = None) -> None:
         raise ConfigurationError(
             "there is no `yarn` command on the PATH",
             detail="flowyarn asks it for Hadoop's class path when it submits an application",
-            hint="put the bin folder of the Hadoop installation on the PATH",
+            hint="put the bin directory of the Hadoop installation on the PATH",
         )
     home = environ.get("JAVA_HOME")
     java = Path(home, "bin", "java") if home else None
@@ -200,7 +200,7 @@ def check_tools(environ: Mapping[str, str] | None = None) -> None:
         raise ConfigurationError(
             f"there is no Java in JAVA_HOME ({home})",
             detail="YARN's client library needs Java 8 or later, while an application is submitted",
-            hint="set JAVA_HOME to the folder that has bin/java",
+            hint="set JAVA_HOME to the directory that has bin/java",
         )
     if java is None and shutil.which("java", path=path) is None:
         raise ConfigurationError(
@@ -210,21 +210,21 @@ def check_tools(environ: Mapping[str, str] | None = None) -> None:
         )
 
 
-def _folder(environ: Mapping[str, str]) -> Path:
+def _directory(environ: Mapping[str, str]) -> Path:
     for name in ("HADOOP_CONF_DIR", "YARN_CONF_DIR"):
         if text := environ.get(name):
-            folder = Path(text).expanduser()
-            if not folder.is_dir():
+            directory = Path(text).expanduser()
+            if not directory.is_dir():
                 raise ConfigurationError(
-                    f"the folder of Hadoop's configuration does not exist: {folder}",
+                    f"the directory of Hadoop's configuration does not exist: {directory}",
                     detail=f"it was named by {name}",
                 )
-            return folder
+            return directory
     if home := environ.get("HADOOP_HOME"):
-        folder = Path(home, "etc", "hadoop")
-        if folder.is_dir():
-            return folder
+        directory = Path(home, "etc", "hadoop")
+        if directory.is_dir():
+            return directory
     raise ConfigurationError(
         "no Hadoop cluster is configured here: HADOOP_CONF_DIR is not set",
-        hint="export HADOOP_CONF_DIR=the folder of core-site.xml and yarn-site.xml",
+        hint="export HADOOP_CONF_DIR=the directory of core-site.xml and yarn-site.xml",
     )

@@ -14,7 +14,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.resource_manager import ApplicationReport, ResourceManager
-from flowyarn.deployment.yarn.yarn_cluster import APPLICATION_TAG, YarnCluster, flowyarn_folder
+from flowyarn.deployment.yarn.yarn_cluster import APPLICATION_TAG, YarnCluster, flowyarn_directory
 from flowyarn.errors import FlowyarnError
 from flowyarn.hadoop.job_records import JobRecords, lost_jobs
 
@@ -84,7 +84,7 @@ def scrape(configuration: Mapping[str, str]) -> str:
             is_up = int(text is not None)
             page.add_gauge("flowyarn_application_up", "1 if the JobManager answers", labels, is_up)
             page.add_page(text or "", labels)
-    records = JobRecords(flowyarn_folder(Configuration(values), hadoop)).read()
+    records = JobRecords(flowyarn_directory(Configuration(values), hadoop)).read()
     live = {report.application_id for report in reports}
     for job in lost_jobs(records, lambda app_id: app_id not in live and yarn.has_ended(app_id)):
         labels = {

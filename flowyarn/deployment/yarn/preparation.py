@@ -17,7 +17,7 @@ from typing import TypeVar
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.archive_store import ArchiveStore
-from flowyarn.deployment.status_line import WaitLine
+from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.application_options import ApplicationOptions
 from flowyarn.deployment.yarn.application_tokens import application_tokens
 from flowyarn.deployment.yarn.environment import ShippedEnvironment, ship_environment
@@ -25,11 +25,11 @@ from flowyarn.deployment.yarn.hadoop import HadoopConfiguration, check_tools
 from flowyarn.deployment.yarn.resource_manager import Queue, ResourceManager
 from flowyarn.deployment.yarn.rest_submission import RestSubmitter
 from flowyarn.deployment.yarn.skein_client import SkeinDriver, classes, new_security
-from flowyarn.deployment.yarn.yarn_cluster import flowyarn_folder, skein_folder
+from flowyarn.deployment.yarn.yarn_cluster import flowyarn_directory, skein_directory
 from flowyarn.errors import ClusterError, ClusterUnreachableError, FlowyarnError
 from flowyarn.hadoop.application_directory import (
-    ApplicationFolder,
-    application_folders,
+    ApplicationDirectory,
+    application_directories,
     remove_results,
 )
 from flowyarn.hadoop.hdfs import filesystem
@@ -47,7 +47,7 @@ _early: Preparation | None = None
 
 
 class Preparation:
-    """A JVM that starts, an environment on its way to HDFS, and old folders being swept.
+    """A JVM that starts, an environment on its way to HDFS, and old directories being swept.
 
     Args:
         configuration: the effective one of the client.
@@ -58,12 +58,12 @@ class Preparation:
         ClusterError: YARN cannot be reached, or does not take applications into that queue.
     """
 
-    def __init__(self, configuration: Mapping[str, str], *, line: WaitLine | None = None) -> None:
+    def __init__(self, configuration: Mapping[str, str], *, line: StatusLine | None = None) -> None:
         self._configuration = Configuration(configuration)
         ApplicationOptions.of(self._configuration)  # fail before anything is uploaded
-        self.line = line or WaitLine()
+        self.line = line or StatusLine()
         self.hadoop = HadoopConfiguration.load(configuration=configuration)
-        self.base = flowyarn_folder(self._configuration, self.hadoop)
+        self.base = flowyarn_directory(self._configuration, self.hadoop)
         self._files = filesystem(self.base)
         self.resource_manager = ResourceManager(self.hadoop)
         self.queue = self._find_queue()
@@ -136,8 +136,8 @@ class Preparation:
     def _sweep(self) -> None:
         """Delete old results and archives, and the directories of killed applications."""
         remove_results(self._files, self.base, SystemClock().now_ms() - RESULTS_KEPT_MS)
-        skein_base = skein_folder(self.hadoop)
-        for application_id in application_folders(self._files, self.base):
+        skein_base = skein_directory(self.hadoop)
+        for application_id in application_directories(self._files, self.base):
             if self._given_up:
                 return
             # An application that this ResourceManager does not know may run on another YARN
@@ -145,8 +145,8 @@ class Preparation:
             report = self.resource_manager.application(application_id)
             if report is not None and report.ended:
                 # Other programs use skein too. Our own directory proves whose application this is.
-                ApplicationFolder(filesystem(skein_base), skein_base, application_id).remove()
-                ApplicationFolder(self._files, self.base, application_id).remove()
+                ApplicationDirectory(filesystem(skein_base), skein_base, application_id).remove()
+                ApplicationDirectory(self._files, self.base, application_id).remove()
         # The archives of this submission have fresh leases by then.
         self.environment.result()
         self.skein_classes.result()

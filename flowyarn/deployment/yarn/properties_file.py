@@ -1,12 +1,12 @@
 """The file by which later commands find the session that was started last.
 
-`.flowyarn-properties-$USER`, in `yarn.properties-file.location` or `system.run_folder`: for its
+`.flowyarn-properties-$USER`, in `yarn.properties-file.location` or `system.run_directory`: for its
 owner only, and believed only where it is its owner's, for it says where programs are sent. One
 that somebody else has put there stops no command. (Flink's own `.yarn-properties-$USER` is left to
 Flink.)
 
 What the session was started with (`-D`) stands there too, and holds for what is sent to it, as in
-Flink: a default parallelism, say, or where its folder on HDFS is.
+Flink: a default parallelism, say, or where its directory on HDFS is.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from pathlib import Path
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterError, ConfigurationError
-from flowyarn.system.run_directory import run_folder
+from flowyarn.system.run_directory import run_directory
 from flowyarn.system.standard_streams import say
 from flowyarn.system.user import user_name
 
@@ -44,8 +44,8 @@ class LastSession:
 
 def properties_file(configuration: Mapping[str, str]) -> Path:
     """Where the file of this user is."""
-    folder = Configuration(configuration).get(options.YARN_PROPERTIES_LOCATION)
-    return Path(folder or run_folder(), f".flowyarn-properties-{user_name()}")
+    directory = Configuration(configuration).get(options.YARN_PROPERTIES_LOCATION)
+    return Path(directory or run_directory(), f".flowyarn-properties-{user_name()}")
 
 
 def read_properties(path: Path) -> LastSession | None:
@@ -104,7 +104,7 @@ def write_properties(path: Path, session: LastSession) -> None:
             partial.unlink()
         raise ConfigurationError(
             f"{path} cannot be written: {error.strerror}",
-            hint="set yarn.properties-file.location to a folder of your own",
+            hint="set yarn.properties-file.location to a directory of your own",
         ) from error
 
 

@@ -328,7 +328,7 @@ class ResourceManager:
             if several
             else "the ResourceManager of YARN cannot be reached",
             detail="\n".join(problems),
-            hint=f"yarn-site.xml in {self._hadoop.folder} says where "
+            hint=f"yarn-site.xml in {self._hadoop.directory} says where "
             f"{'they are' if several else 'it is'}",
         )
 

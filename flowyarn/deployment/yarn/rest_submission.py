@@ -24,7 +24,7 @@ from flowyarn.deployment.yarn.skein_client import (
     refusal,
     specification,
 )
-from flowyarn.deployment.yarn.yarn_cluster import skein_folder
+from flowyarn.deployment.yarn.yarn_cluster import skein_directory
 from flowyarn.errors import ClusterError
 from flowyarn.hadoop.hdfs import filesystem
 from flowyarn.hadoop.security.tokens import Token
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 #: The number of files that are uploaded at the same time.
 _UPLOADING: Final = 8
-#: Placeholders that NodeManagers replace: the folder of a container's logs, and the separator of
+#: Placeholders that NodeManagers replace: the directory of a container's logs, and the separator of
 #: paths.
 _LOGS, _AND = "<LOG_DIR>", "<CPS>"
 #: The default of `yarn.application.classpath`.
@@ -93,7 +93,7 @@ class RestSubmitter:
             ClusterError: YARN or HDFS refused the application.
         """
         application_id = self._resource_manager.new_application()
-        uploads = Uploads(f"{skein_folder(self._hadoop)}/{application_id}")
+        uploads = Uploads(f"{skein_directory(self._hadoop)}/{application_id}")
         try:
             context = self._context(request, application_id, uploads)
             try:
@@ -163,7 +163,7 @@ class RestSubmitter:
                 "environment": _entries(environ, str),
                 # skein deletes the directory that it is given. An ApplicationMaster that fails
                 # after YARN has replaced it must not delete the files of the next attempt.
-                "commands": {"command": _master_command(f"{uploads.folder}/unused")},
+                "commands": {"command": _master_command(f"{uploads.directory}/unused")},
                 **self._access(request),
             },
             **request.special,
@@ -187,15 +187,15 @@ class RestSubmitter:
 
 
 class Uploads:
-    """The folder on the cluster's file system from which an application's containers have files.
+    """The directory on the cluster's file system from which an application's containers have files.
 
     The JobManager deletes it when the application ends. After a kill, the next submission does.
     """
 
-    def __init__(self, folder: str) -> None:
-        self.folder = folder
-        self._files = filesystem(folder)
-        self._files.mkdir(folder, permission=0o700)
+    def __init__(self, directory: str) -> None:
+        self.directory = directory
+        self._files = filesystem(directory)
+        self._files.mkdir(directory, permission=0o700)
 
     def bring(self, sources: Iterable[str]) -> dict[str, Resource]:
         """Upload what is local; what lies on a cluster's file system stays there.
@@ -218,14 +218,14 @@ class Uploads:
 
     def write(self, name: str, data: bytes) -> Resource:
         """Make a file."""
-        url = f"{self.folder}/{name}"
+        url = f"{self.directory}/{name}"
         with self._files.open(url, "wb") as file:
             file.write(data)
         return _found(self._files, url)
 
     def remove(self) -> None:
         """Remove all of it."""
-        self._files.rm(self.folder, recursive=True)
+        self._files.rm(self.directory, recursive=True)
 
 
 def _found(files: AbstractFileSystem, url: str, *, shared: bool = False) -> Resource:
@@ -264,9 +264,9 @@ def _entries(values: Mapping[str, Any], write: Callable[[Any], Any]) -> dict[str
     return {"entry": [{"key": key, "value": write(value)} for key, value in values.items()]}
 
 
-def _master_command(folder: str) -> str:
+def _master_command(directory: str) -> str:
     return (
         "{{JAVA_HOME}}/bin/java -Xmx128M -Dskein.log.level=INFO "
-        f"-Dskein.log.directory={_LOGS} com.anaconda.skein.ApplicationMaster {folder} "
+        f"-Dskein.log.directory={_LOGS} com.anaconda.skein.ApplicationMaster {directory} "
         f">{_LOGS}/application.master.log 2>&1"
     )

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from types import FrameType
 
 from flowyarn.deployment.program.interrupts import ending_signals
-from flowyarn.deployment.status_line import WaitLine
+from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.yarn_cluster import YarnCluster
 from flowyarn.errors import ClusterError, FlowyarnError
 from flowyarn.system.standard_streams import say
@@ -49,7 +49,7 @@ def attend(cluster: YarnCluster, announce: Callable[[], None]) -> int:
             _obey(cluster)
         except _Interrupted:
             pass
-    line = WaitLine()
+    line = StatusLine()
     line.say("stopping the session")
     try:
         stop_cluster(cluster)

@@ -1,7 +1,7 @@
 """What `yarn.ship-files` and `yarn.ship-archives` name, as containers get it.
 
-A file lands in the container's folder under its name; a folder keeps its name too, and travels as
-an archive; an archive is unpacked into a folder of its whole name, as Flink does.
+A file lands in the container's directory under its name; a directory keeps its name too, and
+travels as an archive; an archive is unpacked into a directory of its whole name, as Flink does.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from flowyarn.errors import ConfigurationError
 #: Suffixes of archives that YARN can unpack.
 ARCHIVES = (".zip", ".tar.gz", ".tgz", ".tar", ".jar")
 
-#: Names of files that YARN and skein create in every container's folder.
+#: Names of files that YARN and skein create in every container's directory.
 _OTHERS = frozenset(
     {
         *(f".skein.{suffix}" for suffix in ("crt", "jar", "pem", "proto", "sh")),
@@ -53,12 +53,12 @@ class ShippedFiles:
         if taken:
             raise ConfigurationError(
                 f"{taken[0]} cannot be shipped: containers have something else of that name",
-                hint="give the file or folder another name",
+                hint="give the file or directory another name",
             )
 
 
 def shipped_files(configuration: Configuration, work: Path) -> ShippedFiles:
-    """What a configuration names; folders are packed into the folder `work`.
+    """What a configuration names; directories are packed into the directory `work`.
 
     Raises:
         ConfigurationError: it does not exist, is no archive, or two have one name.

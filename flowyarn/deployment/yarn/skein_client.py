@@ -108,8 +108,8 @@ class SkeinDriver:
     def __init__(self, kerberos: bool = False) -> None:
         self._kerberos = kerberos
         self._client: Future[Any] = Future()
-        self._folder = tempfile.TemporaryDirectory(prefix="flowyarn-skein-")
-        self._log = Path(self._folder.name, "driver.log")
+        self._directory = tempfile.TemporaryDirectory(prefix="flowyarn-skein-")
+        self._log = Path(self._directory.name, "driver.log")
         self._closed = False
 
     @classmethod
@@ -133,7 +133,7 @@ class SkeinDriver:
                 import skein
                 import skein.core
 
-                skein.core._SKEIN_JAR = str(_leading_jar(Path(self._folder.name)))
+                skein.core._SKEIN_JAR = str(_leading_jar(Path(self._directory.name)))
 
                 class Client(skein.Client):  # type: ignore[misc]
                     def __del__(self) -> None:
@@ -159,7 +159,7 @@ class SkeinDriver:
 
         Java reads no other caches than files, and no KRB5_CONFIG.
         """
-        path = Path(self._folder.name, "ticket")
+        path = Path(self._directory.name, "ticket")
         try:
             copy_ticket(str(path))
         except GssError as error:
@@ -217,7 +217,7 @@ class SkeinDriver:
             if started.exception() is None:
                 _end(started.result())
         finally:
-            self._folder.cleanup()
+            self._directory.cleanup()
 
     def __enter__(self) -> SkeinDriver:
         return self
@@ -241,7 +241,7 @@ class SkeinDriver:
             raise ConfigurationError(
                 f"{error.filename} is not there",
                 detail="flowyarn submits applications through Hadoop's `yarn` command and Java",
-                hint="put the bin folder of the Hadoop installation on the PATH",
+                hint="put the bin directory of the Hadoop installation on the PATH",
             ) from error
         except subprocess.CalledProcessError as error:
             raise ConfigurationError(
@@ -251,7 +251,8 @@ class SkeinDriver:
             raise ClusterError(
                 "the JVM that submits to YARN cannot be started",
                 detail=self._log_tail() or str(error),
-                hint="Java 8 or later, and a folder for temporary files without noexec, are needed",
+                hint="Java 8 or later, and a directory for temporary files without noexec, are "
+                "needed",
             ) from error
 
     def _log_tail(self) -> str:
@@ -297,13 +298,13 @@ def classes() -> Path:
     return Path(spec.submodule_search_locations[0], "java", "skein.jar")
 
 
-def _leading_jar(folder: Path) -> Path:
+def _leading_jar(directory: Path) -> Path:
     """A jar without content, by which a JVM on this machine finds skein's."""
     line = f"Class-Path: {classes().as_uri()}"
     size = _MANIFEST_LINE_BYTES
     lines = [line[:size]]
     lines += [" " + line[at : at + size - 1] for at in range(size, len(line), size - 1)]
-    path = folder / "leads-to-skein.jar"
+    path = directory / "leads-to-skein.jar"
     with zipfile.ZipFile(path, "w") as jar:
         jar.writestr("META-INF/MANIFEST.MF", "\n".join(["Manifest-Version: 1.0", *lines, ""]))
     return path

@@ -6,7 +6,7 @@ import time
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
-from flowyarn.deployment.status_line import WaitLine
+from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.deployment.yarn.failure_logs import last_words
 from flowyarn.deployment.yarn.resource_manager import ApplicationReport
@@ -40,7 +40,7 @@ class StartUp:
         cluster: YarnCluster,
         configuration: Configuration,
         wanted: ClusterSpecification,
-        line: WaitLine,
+        line: StatusLine,
     ) -> None:
         self._cluster = cluster
         self._wanted = wanted
@@ -60,7 +60,7 @@ class StartUp:
             if report is not None and report.ended:
                 raise _failed(report, self._cluster.hadoop.user)
             if report is not None and report.state == "RUNNING":
-                address = self._cluster.folder.read_address()
+                address = self._cluster.directory.read_address()
                 if address is not None:
                     return address
             waits = report is not None and report.state == "ACCEPTED"

@@ -1,6 +1,6 @@
 """An application on YARN that is a flowyarn cluster: where it is, how it stands, how it ends.
 
-Asks the ResourceManager over REST and the application's folder on HDFS: no JVM, no skein.
+Asks the ResourceManager over REST and the application's directory on HDFS: no JVM, no skein.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import cached_property, partial
 from urllib.parse import urlsplit
 
-from flowyarn.client.rest_client import Proof, RestClient
+from flowyarn.client.rest_client import RestClient, ServerVerification
 from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
@@ -25,7 +25,7 @@ from flowyarn.errors import (
     UsageError,
 )
 from flowyarn.hadoop.application_directory import (
-    ApplicationFolder,
+    ApplicationDirectory,
     JobManagerAddress,
     JobResult,
     base_url,
@@ -90,12 +90,12 @@ class YarnCluster:
     @property
     def base(self) -> str:
         """The URL of `.flowyarn/` of this user."""
-        return flowyarn_folder(self._configuration, self.hadoop)
+        return flowyarn_directory(self._configuration, self.hadoop)
 
     @cached_property
-    def folder(self) -> ApplicationFolder:
-        """The application's folder on the cluster's file system."""
-        return ApplicationFolder(filesystem(self.base), self.base, self.application_id)
+    def directory(self) -> ApplicationDirectory:
+        """The application's directory on the cluster's file system."""
+        return ApplicationDirectory(filesystem(self.base), self.base, self.application_id)
 
     def report(self) -> ApplicationReport | None:
         """What YARN says of it now; None where it does not know it any more."""
@@ -147,7 +147,7 @@ class YarnCluster:
         Raises:
             ClusterError: it has ended, or its JobManager is not up.
         """
-        address = self.folder.read_address()
+        address = self.directory.read_address()
         if address is not None:
             # A killed application leaves its address behind. YARN is asked only then, so that
             # commands work while the ResourceManager is down.
@@ -179,22 +179,22 @@ class YarnCluster:
     def rest_at(self, address: JobManagerAddress) -> RestClient:
         """A client of the REST server at an address."""
         timeout_s = self._configuration.get(options.CLIENT_TIMEOUT).to_seconds()
-        credentials = self.folder.read_credentials()
+        credentials = self.directory.read_credentials()
         if credentials is None:
             raise AuthenticationError(
                 f"the token of {self.application_id} is not there",
-                detail=f"looked for in {self.folder.url}/credentials",
+                detail=f"looked for in {self.directory.url}/credentials",
                 hint="run as the user who started the cluster",
             )
         token, authority = credentials
         if address.rest.startswith("http:"):  # without TLS, as the user has configured it
             return RestClient(address.rest, trusted_token=token, timeout_s=timeout_s)
-        proof = Proof(partial(pinned_context, authority), token)
+        proof = ServerVerification(partial(pinned_context, authority), token)
         return RestClient(address.rest, proofs=[proof], timeout_s=timeout_s)
 
     def result(self, job_id: str) -> JobResult | None:
         """How a job ended, also after the application has; None where that is not known."""
-        return self.folder.read_result(job_id)
+        return self.directory.read_result(job_id)
 
     def stop(self) -> None:
         """End the cluster and its jobs, in good order: the application SUCCEEDED.
@@ -206,9 +206,9 @@ class YarnCluster:
 
     def remove_files(self) -> None:
         """Remove what an application that was killed may have left on HDFS, skein's too."""
-        self.folder.remove()
-        base = skein_folder(self.hadoop)
-        ApplicationFolder(filesystem(base), base, self.application_id).remove()
+        self.directory.remove()
+        base = skein_directory(self.hadoop)
+        ApplicationDirectory(filesystem(base), base, self.application_id).remove()
 
 
 def _accepts_connections(url: str) -> bool:
@@ -227,25 +227,25 @@ def failed_calls_of_ended(configuration: Mapping[str, str], job_id: str) -> byte
         configuration: of the client.
         job_id: the job's id, or the beginning of one.
     """
-    base = staging_folder(configuration)
+    base = staging_directory(configuration)
     return None if base is None else read_failed_calls(filesystem(base), base, job_id)
 
 
-def staging_folder(configuration: Mapping[str, str]) -> str | None:
-    """Return `flowyarn_folder`, or None if this machine has no Hadoop configuration."""
+def staging_directory(configuration: Mapping[str, str]) -> str | None:
+    """Return `flowyarn_directory`, or None if this machine has no Hadoop configuration."""
     try:
         hadoop = HadoopConfiguration.load(configuration=configuration)
     except ConfigurationError:
         return None
-    return flowyarn_folder(Configuration(configuration), hadoop)
+    return flowyarn_directory(Configuration(configuration), hadoop)
 
 
-def flowyarn_folder(configuration: Configuration, hadoop: HadoopConfiguration) -> str:
+def flowyarn_directory(configuration: Configuration, hadoop: HadoopConfiguration) -> str:
     """The URL of `.flowyarn/` of this user."""
     staging = configuration.get(options.YARN_STAGING)
     return base_url(hadoop.default_fs, hadoop.user, staging)
 
 
-def skein_folder(hadoop: HadoopConfiguration) -> str:
+def skein_directory(hadoop: HadoopConfiguration) -> str:
     """The URL of `.skein/` of this user, where skein keeps what it uploads for an application."""
     return f"{hadoop.default_fs}/user/{hadoop.user}/.skein"

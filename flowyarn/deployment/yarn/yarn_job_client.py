@@ -64,13 +64,13 @@ class YarnJobClient(RestJobClient):
             return super()._wait_for_result()
         except (ClusterError, JobNotFoundError) as error:
             # The application has ended with its job. The job's result is stored beside the
-            # application's folder.
+            # application's directory.
             result = self._cluster.result(str(self._job_id))
             if result is None:
                 raise self._explained(error) from error
             return self._result(result.result)
 
-    def _patiently(self, ask: Callable[[], T]) -> T:
+    def _with_retry(self, ask: Callable[[], T]) -> T:
         """Ask again while YARN says that the application runs: it may get another JobManager."""
         waited = 0.0
         while True:
@@ -93,7 +93,7 @@ class YarnJobClient(RestJobClient):
         try:
             report = self._cluster.report()
             over = report is None or report.ended
-            address = None if over else self._cluster.folder.read_address()
+            address = None if over else self._cluster.directory.read_address()
         except FlowyarnError:
             return  # YARN does not answer either: the caller decides how long to wait
         if over:

@@ -47,10 +47,10 @@ __all__ = [
 
 
 class AvroInputFormat(FileSource):
-    """A source of the generic records of an Avro file or folder (`env.create_input`).
+    """A source of the generic records of an Avro file or directory (`env.create_input`).
 
     Args:
-        path: of the file or folder.
+        path: of the file or directory.
         schema: what the records are read as; the file's own schema may be an older one.
     """
 

@@ -13,7 +13,7 @@ from flowyarn.common.serialization import BulkWriter, RowDataBulkWriterFactory
 from flowyarn.common.typeinfo import TypeInformation
 from flowyarn.errors import InputError
 from flowyarn.formats.avro.files import AvroBulkWriters, AvroReaderFormat
-from flowyarn.formats.avro.rows import RecordMaker, RowMaker, schema_of
+from flowyarn.formats.avro.rows import AvroToRowConverter, RowToAvroConverter, schema_of
 from flowyarn.formats.avro.schema import AvroSchema
 from flowyarn.io.base import SourceReaderContext
 from flowyarn.io.file_format import FileSplit
@@ -34,7 +34,7 @@ class AvroRowFormat(StreamFormat):
         self._fields = tuple(fields)
 
     def open(self, split: FileSplit, context: SourceReaderContext) -> SplitReader[FileSplit]:
-        maker, row_type = RowMaker(self._fields), self.get_produced_type()
+        maker, row_type = AvroToRowConverter(self._fields), self.get_produced_type()
 
         def convert(records: RecordBatch) -> RecordBatch:
             try:
@@ -70,7 +70,7 @@ class AvroRowWriters(RowDataBulkWriterFactory):
 class _Writer(BulkWriter):
     def __init__(self, records: BulkWriter, fields: Sequence[RowField]) -> None:
         self._records = records
-        self._record = RecordMaker(fields)
+        self._record = RowToAvroConverter(fields)
 
     def write_rows(self, rows: list[Any]) -> None:
         self._records.write_rows(list(map(self._record, rows)))

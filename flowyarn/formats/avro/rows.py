@@ -129,7 +129,7 @@ def _from_avro(kind: DataType) -> Callable[[Any], Any]:
         return lambda pairs: {key: _unless_null(change, one) for key, one in pairs.items()}
     if isinstance(kind, RowType):
         fields = zip(kind.names, kind.field_types(), strict=True)
-        return RowMaker([RowField(*field) for field in fields]).row
+        return AvroToRowConverter([RowField(*field) for field in fields]).row
     if kind.name == "DECIMAL":
         return partial(_decimal, *kind.parameters)
     if kind.name in _WHOLE:
@@ -206,7 +206,7 @@ def _unless_null(change: Callable[[Any], Any], value: Any) -> Any:
     return None if value is None else change(value)
 
 
-class RowMaker:
+class AvroToRowConverter:
     """Makes Rows of fastavro's dicts. A field that these do not have is NULL."""
 
     def __init__(self, fields: Sequence[RowField]) -> None:
@@ -242,7 +242,7 @@ class RowMaker:
             raise ValueError(f"the column {name!r}: {error}") from error
 
 
-class AvroReading(DeserializationSchema):
+class AvroRowDecoder(DeserializationSchema):
     """Makes Rows of messages.
 
     Args:
@@ -260,7 +260,7 @@ class AvroReading(DeserializationSchema):
             self._messages = _AsWritten(schema, registry)
 
     def open(self) -> None:
-        self._rows = RowMaker(self._columns)
+        self._rows = AvroToRowConverter(self._columns)
 
     def deserialize(self, message: bytes) -> Row:
         [row] = self.deserialize_all([message])
@@ -301,7 +301,7 @@ def _to_avro(kind: DataType) -> Change:
         return change and (lambda pairs: {k: _unless_null(change, v) for k, v in pairs.items()})
     if isinstance(kind, RowType):
         fields = zip(kind.names, kind.field_types(), strict=True)
-        return RecordMaker([RowField(*field) for field in fields])
+        return RowToAvroConverter([RowField(*field) for field in fields])
     return None
 
 
@@ -312,7 +312,7 @@ def _micros(value: Any) -> int:
     return int((value.replace(tzinfo=None) - _EPOCH) // _MICROSECOND)
 
 
-class RecordMaker:
+class RowToAvroConverter:
     """Makes fastavro's dicts of Rows."""
 
     def __init__(self, fields: Sequence[RowField]) -> None:
@@ -326,7 +326,7 @@ class RecordMaker:
         }
 
 
-class AvroWriting(SerializationSchema):
+class AvroRowEncoder(SerializationSchema):
     """Makes messages of Rows.
 
     Args:
@@ -346,7 +346,7 @@ class AvroWriting(SerializationSchema):
             self._messages = ConfluentRegistryAvroSerializationSchema(subject, schema, registry)
 
     def open(self) -> None:
-        self._record = RecordMaker(self._columns)
+        self._record = RowToAvroConverter(self._columns)
 
     def serialize(self, element: Row) -> bytes:
         return self.serialize_all([element])[0]

@@ -36,8 +36,8 @@ from flowyarn.hadoop.metastore.types import (
 from flowyarn.hadoop.security.gssapi import GssError, Keytab
 from flowyarn.hadoop.security.kerberos import refused
 from flowyarn.hadoop.security.sasl import (
-    ByTicket,
-    ByToken,
+    DigestMd5Mechanism,
+    GssapiMechanism,
     SaslChannel,
     SaslRefusedError,
     required_protection,
@@ -72,11 +72,11 @@ class MetastoreError(ClusterError):
     """The Metastore does not do what it was asked for."""
 
 
-class NotThereError(MetastoreError):
+class NoSuchObjectError(MetastoreError):
     """There is no such database or table."""
 
 
-class ExistsError(MetastoreError):
+class AlreadyExistsError(MetastoreError):
     """There is a database or table of that name."""
 
 
@@ -87,7 +87,7 @@ class MetastoreSettings:
     Attributes:
         addresses: "host:port" of each server; they have the same tables.
         principal: the server's, "hive/_HOST@REALM"; empty: there is no Kerberos.
-        warehouse: the folder of tables of which nothing else is said.
+        warehouse: the directory of tables of which nothing else is said.
         protection: The weakest acceptable value of `hadoop.rpc.protection`, with Kerberos.
     """
 
@@ -97,17 +97,17 @@ class MetastoreSettings:
     protection: str = "authentication"
 
     @staticmethod
-    def of(folder: str | None = None, uris: str | None = None) -> MetastoreSettings:
+    def of(directory: str | None = None, uris: str | None = None) -> MetastoreSettings:
         """The settings in `hive-site.xml`.
 
         Args:
-            folder: where it is; None: HIVE_CONF_DIR, else HADOOP_CONF_DIR.
+            directory: where it is; None: HIVE_CONF_DIR, else HADOOP_CONF_DIR.
             uris: take the place of its `hive.metastore.uris`.
 
         Raises:
             ConfigurationError: there is no such file, or it names no server.
         """
-        site = _hive_site(folder, needed=uris is None)
+        site = _hive_site(directory, needed=uris is None)
         uris = uris or _value(site, "uris")
         if not uris:
             raise ConfigurationError(
@@ -122,7 +122,7 @@ class MetastoreSettings:
                 hint="hive.metastore.kerberos.principal = hive/_HOST@REALM",
             )
         addresses = tuple([_address(uri) for uri in uris.split(",") if uri.strip()])
-        protection = required_protection(_core_site(folder) | site if has_kerberos else {})
+        protection = required_protection(_core_site(directory) | site if has_kerberos else {})
         return MetastoreSettings(addresses, principal, _value(site, "warehouse.dir"), protection)
 
     def as_site(self) -> dict[str, str]:
@@ -141,30 +141,34 @@ def _value(site: Mapping[str, str], key: str) -> str:
     return site.get(f"hive.metastore.{key}", site.get(f"metastore.{key}", ""))
 
 
-def _core_site(folder: str | None) -> dict[str, str]:
+def _core_site(directory: str | None) -> dict[str, str]:
     """Return Hadoop's settings. Those next to `hive-site.xml` take precedence."""
     site: dict[str, str] = {}
-    for place in (os.environ.get("HADOOP_CONF_DIR"), folder or os.environ.get("HIVE_CONF_DIR")):
+    for place in (os.environ.get("HADOOP_CONF_DIR"), directory or os.environ.get("HIVE_CONF_DIR")):
         path = Path((place or "").removeprefix("file://")).expanduser() / "core-site.xml"
         if place and path.is_file():
             site |= site_files.read(path)
     return site
 
 
-def _hive_site(folder: str | None, needed: bool) -> dict[str, str]:
+def _hive_site(directory: str | None, needed: bool) -> dict[str, str]:
     places = (
-        [folder] if folder else [os.environ.get("HIVE_CONF_DIR"), os.environ.get("HADOOP_CONF_DIR")]
+        [directory]
+        if directory
+        else [os.environ.get("HIVE_CONF_DIR"), os.environ.get("HADOOP_CONF_DIR")]
     )
     for place in filter(None, places):
         path = Path(place.removeprefix("file://")).expanduser() / "hive-site.xml"
         if path.is_file():
             return site_files.read(path)
-        if folder:
-            raise ConfigurationError(f"there is no {path}", detail="hive-conf-dir names its folder")
+        if directory:
+            raise ConfigurationError(
+                f"there is no {path}", detail="hive-conf-dir names its directory"
+            )
     if needed:
         raise ConfigurationError(
             "nothing says where the Hive Metastore is",
-            hint="'hive-conf-dir' = 'the folder of hive-site.xml', or HIVE_CONF_DIR",
+            hint="'hive-conf-dir' = 'the directory of hive-site.xml', or HIVE_CONF_DIR",
         )
     return {}
 
@@ -237,7 +241,7 @@ class Metastore:
         return sorted(self.ask("get_all_databases", result=list_of(TEXT)))
 
     def database(self, name: str) -> Database:
-        """A database. Raises NotThereError if there is none."""
+        """A database. Raises NoSuchObjectError if there is none."""
         database: Database = self.ask("get_database", (TEXT, name), result=_DATABASE, absent=1)
         return database
 
@@ -254,7 +258,7 @@ class Metastore:
                 "get_table_req", wanted, result=struct_of(TableAnswer), absent=2
             )
             return answer.table
-        except NotThereError:
+        except NoSuchObjectError:
             return None
         except thrift.UnknownMethodError:  # servers before Hive 2.3 lack this method
             pass
@@ -262,7 +266,7 @@ class Metastore:
             old = (TEXT, database), (TEXT, name)
             table: Table = self.ask("get_table", *old, result=_TABLE, absent=2)
             return table
-        except NotThereError:
+        except NoSuchObjectError:
             return None
 
     def partitions(self, database: str, name: str, condition: str = "") -> list[Partition]:
@@ -291,7 +295,7 @@ class Metastore:
     # ----------------------------------------------------------------------------------- changes
 
     def create_database(self, database: Database) -> None:
-        """Make a database. Raises ExistsError if there is one of that name."""
+        """Make a database. Raises AlreadyExistsError if there is one of that name."""
         self.ask("create_database", (_DATABASE, database), changes=True, exists=1)
 
     def drop_database(self, name: str, cascade: bool = False) -> None:
@@ -300,13 +304,13 @@ class Metastore:
         Its directory may hold the files of external tables and of tables that were renamed.
 
         Raises:
-            NotThereError: If the database does not exist.
+            NoSuchObjectError: If the database does not exist.
         """
         given = (TEXT, name), (BOOL, False), (BOOL, cascade)
         self.ask("drop_database", *given, changes=True, absent=1)
 
     def create_table(self, table: Table) -> None:
-        """Make a table. Raises ExistsError if there is one of that name."""
+        """Make a table. Raises AlreadyExistsError if there is one of that name."""
         self.ask("create_table", (_TABLE, table), changes=True, exists=1, absent=4)
 
     def alter_table(self, database: str, name: str, table: Table, **context: str) -> None:
@@ -358,7 +362,7 @@ class Metastore:
                 self._asked("getStatus", result=I32)
                 return thrift.call(self._opened(), call, *arguments, result=result)
             except thrift.RefusedError as error:
-                error_class = {absent: NotThereError, exists: ExistsError}.get(
+                error_class = {absent: NoSuchObjectError, exists: AlreadyExistsError}.get(
                     error.number, MetastoreError
                 )
                 said = str(error).removeprefix("java.lang.RuntimeException: ") or "it says no more"
@@ -414,7 +418,7 @@ class Metastore:
         )
 
     def _proved(self, channel: thrift.Channel, host: str) -> thrift.Channel:
-        """The connection, when the server knows on whose behalf it makes folders."""
+        """The connection, when the server knows on whose behalf it makes directories."""
         if not self.settings.principal:
             groups: list[str] = []
             given = (TEXT, user()), (list_of(TEXT), groups)
@@ -422,12 +426,12 @@ class Metastore:
             return channel
         token = container_credentials().of_kind(TOKEN_KIND)
         if token is not None and self._keytab is None:
-            return SaslChannel(channel, ByToken(token, self.settings.protection))
+            return SaslChannel(channel, DigestMd5Mechanism(token, self.settings.protection))
         service, _, rest = self.settings.principal.partition("/")
         named = rest.partition("@")[0]
         try:
             instance = host if named == "_HOST" else named
-            ticket = ByTicket(service, instance, self._keytab, self.settings.protection)
+            ticket = GssapiMechanism(service, instance, self._keytab, self.settings.protection)
             return SaslChannel(channel, ticket)
         except GssError as error:
             raise refused(error) from error

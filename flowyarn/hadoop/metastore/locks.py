@@ -12,7 +12,7 @@ import time
 from typing import Final, Self
 
 from flowyarn.errors import ClusterError
-from flowyarn.hadoop.metastore.client import Metastore, MetastoreError, NotThereError, user
+from flowyarn.hadoop.metastore.client import Metastore, MetastoreError, NoSuchObjectError, user
 from flowyarn.hadoop.metastore.thrift import struct_of
 from flowyarn.hadoop.metastore.types import (
     Lock,
@@ -95,7 +95,7 @@ class TableLock:
             answer: LockAnswer = self._metastore.ask(
                 "check_lock", given, result=struct_of(LockAnswer), absent=3
             )
-        except NotThereError:
+        except NoSuchObjectError:
             return 0
         return answer.state
 
@@ -127,7 +127,7 @@ class TableLock:
     def _unlock(self, lock_id: int) -> None:
         try:
             self._metastore.ask("unlock", (struct_of(LockId), LockId(lock_id)), absent=1)
-        except NotThereError:
+        except NoSuchObjectError:
             pass
         except ClusterError as error:  # the lock expires by itself, as that of a dead process
             logger.warning("a lock was not given back error=%s", error)

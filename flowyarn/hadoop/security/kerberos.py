@@ -46,9 +46,9 @@ def log_in(keytab: str | None, principal: str | None, conf: str | None) -> None:
     if keytab is None:
         return
     # The ticket goes into a cache of its own: the user's cache may hold that of another identity.
-    folder = tempfile.mkdtemp(prefix="flowyarn-kerberos-")
-    atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    cache = str(Path(folder, "ticket"))
+    directory = tempfile.mkdtemp(prefix="flowyarn-kerberos-")
+    atexit.register(shutil.rmtree, directory, ignore_errors=True)
+    cache = str(Path(directory, "ticket"))
     try:
         gssapi.ticket(gssapi.Keytab(keytab, principal or "", cache))
     except gssapi.GssError as error:

@@ -22,7 +22,7 @@ from google.protobuf.message import DecodeError
 from flowyarn.hadoop import name_node_pb2 as pb
 from flowyarn.hadoop.security.gssapi import GssError, Keytab
 from flowyarn.hadoop.security.kerberos import refused
-from flowyarn.hadoop.security.sasl import HANDSHAKE_STEPS_MAX, ByTicket, required_protection
+from flowyarn.hadoop.security.sasl import HANDSHAKE_STEPS_MAX, GssapiMechanism, required_protection
 from flowyarn.hadoop.security.tokens import Token
 
 #: How long a NameNode may take to answer (s).
@@ -87,14 +87,14 @@ class NameNode:
         self._file.close()
         self._socket.close()
 
-    def _log_in(self, keytab: Keytab | None, host: str, site: Mapping[str, str]) -> ByTicket:
+    def _log_in(self, keytab: Keytab | None, host: str, site: Mapping[str, str]) -> GssapiMechanism:
         self._socket.sendall(_GREETING)
         offered = self._negotiate(pb.Sasl(state=pb.Sasl.NEGOTIATE)).ways
         way = next((one for one in offered if one.method == "KERBEROS"), None)
         if way is None:
             raise ConnectionError("it does not ask for Kerberos")
         _check_principal(f"{way.service}/{way.host}", host, site)
-        ticket = ByTicket(way.service, way.host, keytab, required_protection(site))
+        ticket = GssapiMechanism(way.service, way.host, keytab, required_protection(site))
         said = self._negotiate(pb.Sasl(state=pb.Sasl.INITIATE, token=ticket.first(), ways=[way]))
         for _ in range(HANDSHAKE_STEPS_MAX):
             if said.state != pb.Sasl.CHALLENGE or ticket.done:

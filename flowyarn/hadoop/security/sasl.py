@@ -107,7 +107,7 @@ class Mechanism(ABC):
         """A message out of its protection."""
 
 
-class ByTicket(Mechanism):
+class GssapiMechanism(Mechanism):
     """Kerberos.
 
     Args:
@@ -150,7 +150,7 @@ class ByTicket(Mechanism):
         return self._context.unwrap(data, hidden=self.layer == _HIDDEN)
 
 
-class ByToken(Mechanism):
+class DigestMd5Mechanism(Mechanism):
     """DIGEST-MD5 (RFC 2831) as Hadoop has it: the token is name and password, both in base64."""
 
     name = b"DIGEST-MD5"

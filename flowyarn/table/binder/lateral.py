@@ -9,8 +9,8 @@ from flowyarn.table.binder.builder import identity, project
 from flowyarn.table.binder.scope import Scope
 from flowyarn.table.binder.select_list import items_of, names_of
 from flowyarn.table.binder.source_binder import SourceBinder, is_true
-from flowyarn.table.binder.subqueries import PREFIX, Tie, ValueQueries, for_all_rows
-from flowyarn.table.plan.relations import Literals, Relation
+from flowyarn.table.binder.subqueries import PREFIX, SubqueryBinder, Tie, for_all_rows
+from flowyarn.table.plan.relations import LogicalValues, Relation
 from flowyarn.table.sql.nodes import (
     Alias,
     Call,
@@ -38,7 +38,7 @@ class LateralBinder(SourceBinder):
         query, body = right.query, right.query.body
         if not isinstance(body, Select) or body.relation is None or query.common:
             return self.source(replace(node, right=replace(right, lateral=False)))
-        queries = ValueQueries(self._text, self, node.left, None)
+        queries = SubqueryBinder(self._text, self, node.left, None)
         ties, rest = queries.ties(body)
         if not ties:
             return self.source(replace(node, right=replace(right, lateral=False)))
@@ -76,7 +76,9 @@ class LateralBinder(SourceBinder):
             added = [(name, binder.bind(value)) for name, value in zip(names, values, strict=True)]
             beside = project(relation, [*identity(relation), *added])
             width = len(relation.fields)
-            return beside, scope.beside(Scope.of(Literals(beside.fields[width:], ()), alias), width)
+            return beside, scope.beside(
+                Scope.of(LogicalValues(beside.fields[width:], ()), alias), width
+            )
         table, condition = _rows_of_all(
             query, replace(body, items=items, where=rest), ties, names, alias
         )

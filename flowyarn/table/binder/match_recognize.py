@@ -11,7 +11,7 @@ from flowyarn.table.binder.grouping import bound_aggregate
 from flowyarn.table.binder.time_windows import interval_ms, time_column
 from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.plan.expressions import Expression, Reference, shifted
-from flowyarn.table.plan.ordering import Match, Order, Pick, Variable
+from flowyarn.table.plan.ordering import Match, MatchValue, Order, Variable
 from flowyarn.table.plan.relations import ROWTIME, Relation
 from flowyarn.table.sql.nodes import (
     Call,
@@ -41,7 +41,7 @@ class MatchBinder(ExpressionBinder):
         self, inner: ExpressionBinder, variables: list[str], is_aggregate: Callable[[str], bool]
     ) -> None:
         super().__init__(inner.text, inner.relation, inner.scope, inner.functions)
-        self.picks: list[Pick] = []
+        self.picks: list[MatchValue] = []
         self._inner = inner
         self._variables = variables
         self._is_aggregate = is_aggregate
@@ -63,14 +63,14 @@ class MatchBinder(ExpressionBinder):
                 return self._aggregate(node)
         return super().bind(node)
 
-    def _picked(self, pick: Pick) -> Expression:
+    def _picked(self, pick: MatchValue) -> Expression:
         if pick not in self.picks:
             self.picks.append(pick)
         return Reference(pick.data_type, self.picks.index(pick))
 
     def _one_row(self, node: Node, from_end: bool, offset: int) -> Expression:
         variable, plain = self._of_one_variable(node)
-        return self._picked(Pick(variable, (self._inner.bind(plain),), from_end, offset))
+        return self._picked(MatchValue(variable, (self._inner.bind(plain),), from_end, offset))
 
     def _offset(self, node: Call) -> int:
         if len(node.arguments) == 1:
@@ -93,7 +93,7 @@ class MatchBinder(ExpressionBinder):
             )
         if times.get(index_of_time) != ROWTIME:
             raise self.text.error("MATCH_ROWTIME needs rows with event time", node.position)
-        return self._picked(Pick("", (self.relation.reference(index_of_time),)))
+        return self._picked(MatchValue("", (self.relation.reference(index_of_time),)))
 
     def _aggregate(self, node: Call) -> Expression:
         for clause, is_there in (("DISTINCT", node.distinct), ("FILTER", node.condition)):
@@ -110,7 +110,7 @@ class MatchBinder(ExpressionBinder):
             bound.data_type,
             function=bound.function,
         )
-        return self._picked(Pick(variable, bound.arguments, aggregate=aggregate))
+        return self._picked(MatchValue(variable, bound.arguments, aggregate=aggregate))
 
     def _of_one_variable(self, node: Node) -> tuple[str, Node]:
         """The variable whose rows an expression is about, and the expression without it."""

@@ -17,7 +17,7 @@ from flowyarn.table.binder.scope import InnerScope, Scope, renamed
 from flowyarn.table.binder.select_list import items_of, name_of, names_of
 from flowyarn.table.binder.source_binder import NOTHING, equals
 from flowyarn.table.binder.subqueries import (
-    ValueQueries,
+    SubqueryBinder,
     conditions,
     filters,
     parts_of,
@@ -35,7 +35,7 @@ from flowyarn.table.plan.expressions import (
     shifted,
 )
 from flowyarn.table.plan.ordering import Order, Rank, Sort
-from flowyarn.table.plan.relations import Literals, Relation, Union
+from flowyarn.table.plan.relations import LogicalValues, Relation, Union
 from flowyarn.table.runtime.evaluation.rows import constant_value
 from flowyarn.table.sql.nodes import (
     BoundTable,
@@ -154,7 +154,7 @@ class QueryBinder(LateralBinder):
             for row in rows
         ]
         fields = tuple([RowField(f"EXPR${n}", t) for n, t in enumerate(types) if t])
-        return Literals(fields, tuple(values))
+        return LogicalValues(fields, tuple(values))
 
     def _set_operation(self, node: SetOperation) -> Relation:
         parts = [self.body(node.left), self.body(node.right)]
@@ -266,7 +266,7 @@ class QueryBinder(LateralBinder):
         """A SELECT whose queries for single values are joined to its rows."""
         is_grouped = self._is_grouped(select, select.items)
         group_by = select.group_by or () if is_grouped else None
-        values = ValueQueries(self._text, self, select.relation, group_by)
+        values = SubqueryBinder(self._text, self, select.relation, group_by)
         changed = replace(
             select,
             items=values.replaced(select.items, is_grouped),

@@ -38,13 +38,13 @@ from flowyarn.table.plan.ordering import Rank
 from flowyarn.table.plan.relations import (
     PROCTIME,
     ROWTIME,
-    AssignTime,
     Calc,
     Correlate,
-    Literals,
+    LogicalValues,
     Relation,
     StateTtl,
     TableScan,
+    WatermarkAssigner,
 )
 from flowyarn.table.plan.windows import AssignWindows, Windows
 from flowyarn.table.sql.nodes import (
@@ -68,7 +68,7 @@ from flowyarn.table.sql.tokens import SqlText
 from flowyarn.table.udf import TableFunctionWrapper, unnest
 
 #: A relation with one row and no columns, for queries without FROM.
-NOTHING: Final = Literals((), ((),))
+NOTHING: Final = LogicalValues((), ((),))
 #: Window table function -> the names of its arguments, in order.
 _WINDOW_ARGUMENTS: Final = {
     "TUMBLE": ("DATA", "TIMECOL", "SIZE", "OFFSET"),
@@ -163,7 +163,7 @@ class SourceBinder:
         if not is_plain or bound.data_type.name not in TIMESTAMPS:
             return relation
         assert isinstance(bound, Reference), "a column"
-        return AssignTime(relation, bound.index, delay_ms=0)
+        return WatermarkAssigner(relation, bound.index, delay_ms=0)
 
     @singledispatchmethod
     def source(self, node: Node) -> tuple[Relation, Scope]:
@@ -381,7 +381,7 @@ class SourceBinder:
         ]
         correlated = Correlate(left, function, tuple(arguments), tuple(fields), outer)
         table = "" if node.alias is None else node.alias.name
-        added = Literals(tuple(fields), ())
+        added = LogicalValues(tuple(fields), ())
         return correlated, scope.beside(Scope.of(added, table), len(left.fields))
 
     def _window_function(self, call: Call) -> Relation:

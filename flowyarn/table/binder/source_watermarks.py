@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from flowyarn.common.time import Duration
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.table.plan.expressions import Expression, substitute
-from flowyarn.table.plan.ordering import Latest
+from flowyarn.table.plan.ordering import ChangelogNormalize
 from flowyarn.table.plan.relations import Calc, Relation, StreamScan, TableScan
 from flowyarn.table.runtime.evaluation.event_time import RowTimes
 
@@ -59,7 +59,9 @@ def at_source(relation: Relation, watermarks: Watermarks) -> Relation:
     """
     if isinstance(relation, TableScan | StreamScan):
         return replace(relation, watermarks=watermarks)
-    assert isinstance(relation, Calc | Latest), f"{relation.summary} is no part of a definition"
+    assert isinstance(relation, Calc | ChangelogNormalize), (
+        f"{relation.summary} is no part of a definition"
+    )
     if isinstance(relation, Calc):
         columns = tuple([column for _, column in relation.columns])
         watermarks = replace(watermarks, time=substitute(watermarks.time, columns))

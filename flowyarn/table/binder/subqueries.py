@@ -70,7 +70,7 @@ _QueryNode = ScalarQuery | Exists | InQuery | AllQuery
 Tie = tuple[Node, Node]
 
 
-class ValueQueries:
+class SubqueryBinder:
     """The queries in the expressions of a SELECT: for one value, and behind IN and EXISTS.
 
     A query may depend on the row around it by what is equal: then it is grouped by that.

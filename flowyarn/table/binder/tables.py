@@ -16,8 +16,8 @@ from flowyarn.table.binder.time_windows import interval_ms
 from flowyarn.table.connectors.base import EMIT_STRATEGY, IDLE_TIMEOUT
 from flowyarn.table.functions.type_rules import TIMESTAMPS
 from flowyarn.table.plan.expressions import Expression
-from flowyarn.table.plan.ordering import Latest
-from flowyarn.table.plan.relations import AssignTime, Relation, TableScan
+from flowyarn.table.plan.ordering import ChangelogNormalize
+from flowyarn.table.plan.relations import Relation, TableScan, WatermarkAssigner
 from flowyarn.table.sql.nodes import Call, Cast, Column, Literal, Name, Watermark
 from flowyarn.table.sql.tokens import SqlText
 from flowyarn.table.table_descriptor import TableDescriptor
@@ -35,7 +35,7 @@ def table_relation(
     scan: Relation = TableScan(name, table, connectors.gives_changes(table))
     if connectors.gives_latest_rows(table):
         keys = tuple([scan.names.index(one) for one in table.schema.primary_key])
-        scan = Latest(scan, keys)
+        scan = ChangelogNormalize(scan, keys)
     schema, idle_timeout = table.schema, table.options.get(IDLE_TIMEOUT)
     watermark = schema.watermark
     if watermark and _is_of_source(watermark) and not connectors.has_watermarks(table):
@@ -114,10 +114,10 @@ def with_schema(
             "compute one: ts AS TO_TIMESTAMP_LTZ(millis, 3)",
         )
     if _is_of_source(watermark):
-        return AssignTime(relation, index, None)
+        return WatermarkAssigner(relation, index, None)
     followed, delay_ms = _followed(relation, watermark, functions, text)
     marks = Watermarks(followed or relation.reference(index), delay_ms, each_row, idle_ms)
-    return AssignTime(at_source(relation, marks), index, delay_ms, followed)
+    return WatermarkAssigner(at_source(relation, marks), index, delay_ms, followed)
 
 
 def _is_of_source(watermark: Watermark) -> bool:

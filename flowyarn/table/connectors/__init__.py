@@ -18,7 +18,7 @@ from flowyarn.records.data_types import DataType
 from flowyarn.system.plugins import Plugins
 from flowyarn.system.read_only import is_read_only, require_declaration
 from flowyarn.system.text import nearest
-from flowyarn.table.connectors.base import SINK_PARALLELISM, Accepts, Connector
+from flowyarn.table.connectors.base import SINK_PARALLELISM, Connector, SinkChangelogMode
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.runtime.operators.lookup import TableLookup
 from flowyarn.table.table_descriptor import TableDescriptor
@@ -131,10 +131,10 @@ def has_watermarks(table: TableDescriptor) -> bool:
 
 def narrowed(table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
     """A table, perhaps without rows for which a condition is not true."""
-    return _connector_of(table).narrowed(table, conditions)
+    return _connector_of(table).apply_filters(table, conditions)
 
 
-def accepts(table: TableDescriptor) -> Accepts:
+def accepts(table: TableDescriptor) -> SinkChangelogMode:
     """Which changes can be written to a table."""
     return _connector_of(table).accepts(table)
 

@@ -50,7 +50,7 @@ def choice(table: TableDescriptor, key: str, choices: Sequence[str]) -> str:
     return value
 
 
-class Accepts(Enum):
+class SinkChangelogMode(Enum):
     """Which changes a sink can write."""
 
     INSERTS = "new rows only"
@@ -145,7 +145,9 @@ class Connector:
         """Whether its source makes watermarks without a strategy, for `SOURCE_WATERMARK()`."""
         return False
 
-    def narrowed(self, table: TableDescriptor, conditions: Sequence[Expression]) -> TableDescriptor:
+    def apply_filters(
+        self, table: TableDescriptor, conditions: Sequence[Expression]
+    ) -> TableDescriptor:
         """The table with options by which fewer rows are read.
 
         Args:
@@ -155,9 +157,9 @@ class Connector:
         """
         return table
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         """Which changes can be written."""
-        return Accepts.INSERTS
+        return SinkChangelogMode.INSERTS
 
     def between_times(self, table: TableDescriptor) -> str | None:
         """What is between date and time, if times are to come as texts."""

@@ -21,7 +21,7 @@ from flowyarn.io.base import (
 from flowyarn.io.source_reader import PositionedSplit, SourceReaderBase, SplitReader
 from flowyarn.io.split_assigner import FixedSplitEnumerator
 from flowyarn.records.data_types import DataTypes
-from flowyarn.table.connectors.base import Accepts, Connector
+from flowyarn.table.connectors.base import Connector, SinkChangelogMode
 from flowyarn.table.table_descriptor import PendingChange, TableDescriptor
 
 
@@ -38,7 +38,7 @@ class PendingTable(Connector):
     def check_keys(self, table: TableDescriptor, keys: Collection[str]) -> None:
         self._connector.check_keys(table, keys)
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         return self._connector.accepts(table)
 
     def has_watermarks(self, table: TableDescriptor) -> bool:
@@ -72,7 +72,7 @@ class _PendingSource(Source):
         self._has_rows = table.pending is PendingChange.ALTER
         self._type = DataTypes.ROW(table.schema.read_fields).to_type_info()
 
-    def read_again(self, ends: dict[str, Any]) -> Source:
+    def bounded_replay(self, ends: dict[str, Any]) -> Source:
         if self._has_rows:
             raise ReadOnlyError(
                 f"cannot read table {self._name!r}: its ALTER TABLE is skipped in read-only mode",

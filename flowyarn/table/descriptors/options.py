@@ -47,7 +47,7 @@ class ConnectorDescriptor(Descriptor):
 
 
 class FileSystem(ConnectorDescriptor):
-    """A file, or a folder of them."""
+    """A file, or a directory of them."""
 
     def __init__(self, path: str | None = None) -> None:
         super().__init__("filesystem")

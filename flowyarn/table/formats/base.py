@@ -33,7 +33,7 @@ _FORMATS: Final = Plugins(
     "flowyarn.formats",
     {
         "avro": f"{_BINARY}:Avro",
-        "avro-confluent": f"{_BINARY}:AvroOfRegistry",
+        "avro-confluent": f"{_BINARY}:AvroConfluent",
         "canal-json": f"{_CHANGES}:Canal",
         "csv": f"{_TEXTS}:Csv",
         "debezium-json": f"{_CHANGES}:Debezium",

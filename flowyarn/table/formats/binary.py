@@ -12,7 +12,7 @@ from flowyarn.common.serialization import (
 from flowyarn.common.typeinfo import RowTypeInfo
 from flowyarn.errors import SqlError
 from flowyarn.formats.avro.row_files import AvroRowFormat, AvroRowWriters
-from flowyarn.formats.avro.rows import AvroReading, AvroWriting
+from flowyarn.formats.avro.rows import AvroRowDecoder, AvroRowEncoder
 from flowyarn.formats.orc import OrcBulkWriters, OrcColumnarRowInputFormat
 from flowyarn.formats.parquet import ParquetBulkWriters, ParquetColumnarRowInputFormat
 from flowyarn.formats.schema_registry import SchemaRegistry
@@ -27,12 +27,12 @@ class Avro(MessageFormat, FileFormat):
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
-        return AvroReading(fields, None)
+        return AvroRowDecoder(fields, None)
 
     def writing(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
-        return AvroWriting(fields, None, subject)
+        return AvroRowEncoder(fields, None, subject)
 
     def reader(
         self, options: Mapping[str, str], fields: Sequence[RowField]
@@ -45,7 +45,7 @@ class Avro(MessageFormat, FileFormat):
         return AvroRowWriters(fields)
 
 
-class AvroOfRegistry(MessageFormat):
+class AvroConfluent(MessageFormat):
     """Avro whose schemas are in a registry."""
 
     options = ("url", "subject", "basic-auth.credentials-source", "basic-auth.user-info")
@@ -53,12 +53,12 @@ class AvroOfRegistry(MessageFormat):
     def reading(
         self, options: Mapping[str, str], fields: Sequence[RowField]
     ) -> DeserializationSchema:
-        return AvroReading(fields, _registry(options))
+        return AvroRowDecoder(fields, _registry(options))
 
     def writing(
         self, options: Mapping[str, str], fields: Sequence[RowField], row: RowTypeInfo, subject: str
     ) -> SerializationSchema:
-        return AvroWriting(fields, _registry(options), options.get("subject", subject))
+        return AvroRowEncoder(fields, _registry(options), options.get("subject", subject))
 
 
 def _registry(options: Mapping[str, str]) -> SchemaRegistry:

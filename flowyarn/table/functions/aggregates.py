@@ -444,7 +444,7 @@ class Distinct(Kernel):
         return self._inner.result(self._inner.start if state is None else state[1])
 
 
-class OfUser(Kernel):
+class UserAggregateKernel(Kernel):
     """An `AggregateFunction` of the user's; its accumulators may change."""
 
     def __init__(self, function: Any) -> None:

@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import Any
 
 from flowyarn.records.data_types import DataType, RowField
-from flowyarn.table.plan.relations import PROCTIME, ROWTIME, RelationOfOne, listed
+from flowyarn.table.plan.relations import PROCTIME, ROWTIME, SingleRel, listed
 from flowyarn.table.plan.traits import OF_ALL, Traits, columns_of
 from flowyarn.table.plan.windows import WindowColumns, Windows, window_fields
 
@@ -38,7 +38,7 @@ class Aggregate:
 
 
 @dataclass(frozen=True, eq=False)
-class GroupAggregate(RelationOfOne):
+class GroupAggregate(SingleRel):
     """Aggregates by key: keys come first, then the aggregates. A change of one changes its row."""
 
     keys: tuple[int, ...]
@@ -65,7 +65,7 @@ class GroupAggregate(RelationOfOne):
 
 
 @dataclass(frozen=True, eq=False)
-class WindowAggregate(RelationOfOne):
+class WindowAggregate(SingleRel):
     """Aggregates by key and window: keys, the window's three columns, and the aggregates.
 
     Attributes:

@@ -12,7 +12,7 @@ from flowyarn.table.plan.expressions import (
     Expression,
     origin,
 )
-from flowyarn.table.plan.relations import PROCTIME, Relation, RelationOfOne, TableScan, listed
+from flowyarn.table.plan.relations import PROCTIME, Relation, SingleRel, TableScan, listed
 from flowyarn.table.plan.traits import (
     OF_ALL,
     OF_NONE,
@@ -199,7 +199,7 @@ def _nullable(fields: tuple[RowField, ...], nullable: bool) -> tuple[RowField, .
 
 
 @dataclass(frozen=True, eq=False)
-class LookupJoin(RelationOfOne):
+class LookupJoin(SingleRel):
     """Each row with those that a table outside has for it when the row comes.
 
     Attributes:

@@ -13,7 +13,7 @@ from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.plan.expressions import (
     Expression,
 )
-from flowyarn.table.plan.relations import RelationOfOne, listed
+from flowyarn.table.plan.relations import SingleRel, listed
 from flowyarn.table.plan.traits import (
     OF_ALL,
     OF_NONE,
@@ -40,7 +40,7 @@ class Order:
 
 
 @dataclass(frozen=True, eq=False)
-class Rank(RelationOfOne):
+class Rank(SingleRel):
     """The rows of each key from one place to another in an order.
 
     Attributes:
@@ -115,7 +115,7 @@ class Rank(RelationOfOne):
 
 
 @dataclass(frozen=True, eq=False)
-class Sort(RelationOfOne):
+class Sort(SingleRel):
     """All rows in an order: at the end of a bounded input, or by event time."""
 
     order: tuple[Order, ...]
@@ -161,7 +161,7 @@ class Frame:
 
 
 @dataclass(frozen=True, eq=False)
-class OverAggregate(RelationOfOne):
+class OverAggregate(SingleRel):
     """Each row with functions of the rows around it.
 
     Attributes:
@@ -201,7 +201,7 @@ class OverAggregate(RelationOfOne):
 
 
 @dataclass(frozen=True)
-class Pick:
+class MatchValue:
     """A value of the rows that a match has.
 
     Attributes:
@@ -247,7 +247,7 @@ class Variable:
     least: int
     most: int | None
     greedy: bool
-    picks: tuple[Pick, ...] = ()
+    picks: tuple[MatchValue, ...] = ()
     condition: Expression | None = None
 
     def __str__(self) -> str:
@@ -257,7 +257,7 @@ class Variable:
 
 
 @dataclass(frozen=True, eq=False)
-class Match(RelationOfOne):
+class Match(SingleRel):
     """What is picked of the rows that follow a pattern: the keys, and the picks.
 
     Attributes:
@@ -272,7 +272,7 @@ class Match(RelationOfOne):
     skip: str
     skip_to: str
     within_ms: int | None
-    picks: tuple[Pick, ...]
+    picks: tuple[MatchValue, ...]
 
     @property
     def fields(self) -> tuple[RowField, ...]:
@@ -284,7 +284,7 @@ class Match(RelationOfOne):
     def traits(self) -> Traits:
         """Matches come, and stay; the time of one is that of its last row."""
         time = self.order[0].column
-        last = Pick("", (self.input.reference(time),))
+        last = MatchValue("", (self.input.reference(time),))
         time_kind, width = self.input.times[time], len(self.keys)
         times = {width + place: time_kind for place, pick in enumerate(self.picks) if pick == last}
         return Traits(is_updating=False, order=OF_ALL, keys=OF_NONE, times=times, window=None)
@@ -302,7 +302,7 @@ class Match(RelationOfOne):
 
 
 @dataclass(frozen=True, eq=False)
-class Latest(RelationOfOne):
+class ChangelogNormalize(SingleRel):
     """The changes of a table of which only the latest rows are known: its key's row before comes
     first."""
 
@@ -319,7 +319,7 @@ class Latest(RelationOfOne):
 
 
 @dataclass(frozen=True, eq=False)
-class Upserts(RelationOfOne):
+class Upserts(SingleRel):
     """The rows of a table by its key, where changes of one row may overtake each other."""
 
     keys: tuple[int, ...]

@@ -125,7 +125,7 @@ def all_of(relation: Relation) -> Iterator[Relation]:
 
 
 @dataclass(frozen=True, eq=False)
-class RelationOfOne(Relation):
+class SingleRel(Relation):
     """A relation made of one other."""
 
     input: Relation
@@ -218,7 +218,7 @@ class StreamScan(Relation):
 
 
 @dataclass(frozen=True, eq=False)
-class Literals(Relation):
+class LogicalValues(Relation):
     """Rows that are written down."""
 
     columns: tuple[RowField, ...]
@@ -243,7 +243,7 @@ class Literals(Relation):
 
 
 @dataclass(frozen=True, eq=False)
-class Calc(RelationOfOne):
+class Calc(SingleRel):
     """A filter and a projection.
 
     Attributes:
@@ -299,7 +299,7 @@ class Calc(RelationOfOne):
 
 
 @dataclass(frozen=True, eq=False)
-class StateTtl(RelationOfOne):
+class StateTtl(SingleRel):
     """The rows of another relation, which a join or an aggregate behind it keeps for so long."""
 
     ttl_ms: int
@@ -314,7 +314,7 @@ class StateTtl(RelationOfOne):
 
 
 @dataclass(frozen=True, eq=False)
-class AssignTime(RelationOfOne):
+class WatermarkAssigner(SingleRel):
     """Makes a column the event time. The watermarks are the source's: see `source_time`.
 
     Attributes:
@@ -345,7 +345,7 @@ class AssignTime(RelationOfOne):
 
 
 @dataclass(frozen=True, eq=False)
-class Correlate(RelationOfOne):
+class Correlate(SingleRel):
     """Each row with all rows that a function makes of it.
 
     Attributes:

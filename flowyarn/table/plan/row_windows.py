@@ -8,7 +8,7 @@ from typing import Final
 
 from flowyarn.records.data_types import RowField
 from flowyarn.table.plan.aggregates import Aggregate
-from flowyarn.table.plan.relations import PROCTIME, RelationOfOne, listed
+from flowyarn.table.plan.relations import PROCTIME, SingleRel, listed
 from flowyarn.table.plan.traits import OF_ALL, OF_NONE, Traits
 
 #: The internal function for windows by row count in GROUP BY: column, step to the next window,
@@ -30,7 +30,7 @@ class RowWindows:
 
 
 @dataclass(frozen=True, eq=False)
-class RowWindowAggregate(RelationOfOne):
+class RowWindowAggregate(SingleRel):
     """Aggregates by key of so many rows each: keys, then aggregates.
 
     Windows that lack rows have no result.

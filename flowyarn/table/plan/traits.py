@@ -58,7 +58,7 @@ class Traits:
 
 
 @dataclass(frozen=True)
-class Needs:
+class RequiredTraits:
     """What a consumer needs of a relation's records.
 
     Attributes:
@@ -68,13 +68,13 @@ class Needs:
 
     by: Columns | None = None
 
-    def cover(self, others: Needs) -> bool:
+    def cover(self, others: RequiredTraits) -> bool:
         """Whether records that are made for these needs are enough for others."""
         return self.by is None or (others.by is not None and others.by <= self.by)
 
 
 #: What consumers need that keep rows or pass all changes on.
-EVERYTHING: Final = Needs()
+EVERYTHING: Final = RequiredTraits()
 
 
 def columns_of(*indices: int) -> Family:

@@ -9,7 +9,7 @@ from math import gcd
 from typing import Final
 
 from flowyarn.records.data_types import DataTypes, RowField
-from flowyarn.table.plan.relations import ROWTIME, Calc, Relation, RelationOfOne
+from flowyarn.table.plan.relations import ROWTIME, Calc, Relation, SingleRel
 from flowyarn.table.plan.traits import Traits, columns_of, joined
 
 #: The names of the columns that windows add to a row.
@@ -60,7 +60,7 @@ class Windows:
 
 
 @dataclass(frozen=True, eq=False)
-class AssignWindows(RelationOfOne):
+class AssignWindows(SingleRel):
     """Each row with each window that it belongs to, by a column of time.
 
     Attributes:

@@ -12,7 +12,7 @@ from flowyarn.system.read_only import is_process_read_only, require_declaration
 from flowyarn.system.text import nearest
 from flowyarn.table import connectors
 from flowyarn.table.binder.tables import table_relation
-from flowyarn.table.catalog_backend import ChangeableTables, OutsideTables, open_catalog
+from flowyarn.table.catalog_backend import CatalogBackend, WritableCatalogBackend, open_catalog
 from flowyarn.table.catalog_overlay import open_read_only
 from flowyarn.table.catalog_store import CatalogStore
 from flowyarn.table.plan.relations import Relation
@@ -61,7 +61,7 @@ class Catalogs:
     )
     entries: dict[Path, TableDescriptor | View] = field(default_factory=dict)
     functions: dict[str, Any] = field(default_factory=dict)
-    outside: dict[str, OutsideTables] = field(default_factory=dict)
+    outside: dict[str, CatalogBackend] = field(default_factory=dict)
     store: CatalogStore = field(default_factory=CatalogStore)
     zone: datetime.tzinfo = datetime.UTC
     #: Tables that queries have read. Queries of one job share the source of a table.
@@ -96,7 +96,7 @@ class Catalogs:
             self.databases[catalog][:] = self._external(catalog).databases()
         return self.databases[catalog]
 
-    def _external(self, catalog: str) -> OutsideTables:
+    def _external(self, catalog: str) -> CatalogBackend:
         """Return an external catalog. EXPLAIN may use one that was opened before it."""
         require_declaration(self.outside[catalog], "catalog", catalog)
         return self.outside[catalog]
@@ -143,7 +143,7 @@ class Catalogs:
         self.outside.pop(catalog, None)
         return True
 
-    def owner(self, catalog: str) -> ChangeableTables | None:
+    def owner(self, catalog: str) -> WritableCatalogBackend | None:
         """Whoever makes the tables of a catalog; None: the session itself.
 
         Raises:
@@ -152,7 +152,7 @@ class Catalogs:
         if catalog not in self.databases:
             self.databases_of(catalog)
         outside = self.outside.get(catalog)
-        if outside is None or isinstance(outside, ChangeableTables):
+        if outside is None or isinstance(outside, WritableCatalogBackend):
             return outside
         raise SqlError(
             f"the catalog {catalog!r} shows what a server has, and can only be read",

@@ -16,7 +16,7 @@ from flowyarn.errors import SqlError
 from flowyarn.records.data_types import DataTypes, RowField
 from flowyarn.system.read_only import read_only_scope
 from flowyarn.table.binder.builder import project
-from flowyarn.table.catalog_backend import ChangeableTables
+from flowyarn.table.catalog_backend import WritableCatalogBackend
 from flowyarn.table.connectors.old_options import renewed
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.functions.analytic import function_names
@@ -87,7 +87,7 @@ def _python_function(target: str) -> Any:
         raise SqlError(f"there is no Python function {target!r}", detail=str(error)) from error
 
 
-class Statements:
+class StatementExecutor:
     """Executes statements.
 
     Args:
@@ -256,7 +256,7 @@ class Statements:
         path = self._catalogs.path(node.path)
         return None if path in self._catalogs.entries else self._owner_of(path[0], node)
 
-    def _owner_of(self, catalog: str, node: Node) -> ChangeableTables | None:
+    def _owner_of(self, catalog: str, node: Node) -> WritableCatalogBackend | None:
         try:
             return self._catalogs.owner(catalog)
         except SqlError as error:

@@ -11,8 +11,8 @@ from flowyarn.table.binder.builder import project
 from flowyarn.table.binder.expression_binder import adapted
 from flowyarn.table.functions.type_rules import NULL
 from flowyarn.table.plan.expressions import Constant, Expression
-from flowyarn.table.plan.relations import Literals, Relation
-from flowyarn.table.session.session import Session
+from flowyarn.table.plan.relations import LogicalValues, Relation
+from flowyarn.table.session.session import TableSession
 from flowyarn.table.session.sink_planning import Insertion
 from flowyarn.table.sql.nodes import Insert, Literal
 from flowyarn.table.sql.statements import parse_path
@@ -29,7 +29,7 @@ class InsertBinder:
         text: what the program has written; errors show where in it they are.
     """
 
-    def __init__(self, session: Session, text: SqlText | None = None) -> None:
+    def __init__(self, session: TableSession, text: SqlText | None = None) -> None:
         self._session = session
         self._text = text or SqlText("")
 
@@ -68,7 +68,7 @@ class InsertBinder:
         if table.partition_keys and set(table.partition_keys) <= constants.keys():
             keys = [(key, constants[key]) for key in table.partition_keys]
             values = constant_rows(
-                project(Literals((), ((),)), keys), self._session.config.settings
+                project(LogicalValues((), ((),)), keys), self._session.config.settings
             )
             partition = tuple(values[0]) if values else None
         return Insertion(rows, table, node.path[-1], node.overwrite, partition)

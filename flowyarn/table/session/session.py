@@ -17,7 +17,7 @@ from flowyarn.table.binder.builder import project
 from flowyarn.table.binder.expression_binder import adapted
 from flowyarn.table.binder.query_binder import QueryBinder
 from flowyarn.table.binder.tables import table_relation
-from flowyarn.table.catalog_backend import ChangeableTables
+from flowyarn.table.catalog_backend import WritableCatalogBackend
 from flowyarn.table.catalog_store import CatalogStore
 from flowyarn.table.explain_detail import ExplainDetail
 from flowyarn.table.expression import Expression, named_functions, with_users_operators
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from flowyarn.datastream.executor import Pipeline
 
 
-class Session:
+class TableSession:
     """What the tables, queries and statements of a program share.
 
     Args:
@@ -67,7 +67,7 @@ class Session:
         path: Sequence[str],
         descriptor: TableDescriptor,
         text: SqlText,
-        owner: ChangeableTables | None = None,
+        owner: WritableCatalogBackend | None = None,
         *,
         replaces: bool = False,
     ) -> None:

@@ -12,7 +12,7 @@ from flowyarn.records.data_types import DataTypes
 from flowyarn.table import connectors
 from flowyarn.table.binder.builder import filtered, project
 from flowyarn.table.binder.expression_binder import adapted
-from flowyarn.table.connectors.base import SINK_PARALLELISM, Accepts
+from flowyarn.table.connectors.base import SINK_PARALLELISM, SinkChangelogMode
 from flowyarn.table.functions.external_conversion import as_text, changes, replaced
 from flowyarn.table.functions.type_rules import (
     BYTES,
@@ -24,7 +24,7 @@ from flowyarn.table.plan.expressions import Apply, Constant, Expression, conjunc
 from flowyarn.table.plan.ordering import Upserts
 from flowyarn.table.plan.relations import Relation
 from flowyarn.table.plan.settings import Settings
-from flowyarn.table.plan.traits import EVERYTHING, Needs, holds_for
+from flowyarn.table.plan.traits import EVERYTHING, RequiredTraits, holds_for
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn.table.translation import Translation
 
@@ -107,7 +107,7 @@ class Written:
     """
 
     rows: Relation
-    needs: Needs = EVERYTHING
+    needs: RequiredTraits = EVERYTHING
     keys: Sequence[int] = ()
 
 
@@ -157,7 +157,7 @@ def written(settings: Settings, insertion: Insertion) -> Written:
     rows = sink_rows(relation, table, name, drops_nulls=settings.drops_nulls)
     accepts = connectors.accepts(table)
     updates = rows.is_updating and not settings.batch
-    if updates and accepts is Accepts.INSERTS:
+    if updates and accepts is SinkChangelogMode.INSERTS:
         raise SqlError(
             f"the table {name!r} takes new rows only, and the query changes rows",
             detail=next(_updating(rows)),
@@ -165,7 +165,7 @@ def written(settings: Settings, insertion: Insertion) -> Written:
             "(upsert-kafka, jdbc with a primary key, print)",
         )
     keys = table.schema.primary_key
-    if updates and accepts is Accepts.UPSERTS and not keys:
+    if updates and accepts is SinkChangelogMode.UPSERTS and not keys:
         raise SqlError(
             f"the table {name!r} needs a primary key: the query changes rows",
             hint="PRIMARY KEY (column) NOT ENFORCED",
@@ -178,7 +178,7 @@ def written(settings: Settings, insertion: Insertion) -> Written:
     given = Written(rows)
     if keys:
         given = found_by(settings, rows, [rows.names.index(name) for name in keys])
-    if accepts is Accepts.REPLACED:
+    if accepts is SinkChangelogMode.REPLACED:
         given = replace(given, needs=EVERYTHING)
     between = connectors.between_times(table)
     return given if between is None else replace(given, rows=_with_texts(given.rows, between))
@@ -199,7 +199,7 @@ def found_by(settings: Settings, rows: Relation, key: Sequence[int]) -> Written:
         return Written(rows, keys=() if is_key else key)
     if not (is_key and holds_for(rows.traits.order, key)):
         rows = Upserts(rows, tuple(key))
-    return Written(rows, Needs(frozenset(key)), key)
+    return Written(rows, RequiredTraits(frozenset(key)), key)
 
 
 def _with_texts(relation: Relation, between: str) -> Relation:

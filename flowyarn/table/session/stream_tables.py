@@ -15,11 +15,11 @@ from flowyarn.table.binder.expression_binder import adapted
 from flowyarn.table.binder.tables import with_schema
 from flowyarn.table.changelog_mode import ChangelogMode
 from flowyarn.table.functions.type_inference import data_type_of
-from flowyarn.table.plan.ordering import Latest
+from flowyarn.table.plan.ordering import ChangelogNormalize
 from flowyarn.table.plan.relations import ROWTIME, Relation, StreamScan
 from flowyarn.table.plan.traits import holds_for
 from flowyarn.table.schema import Schema
-from flowyarn.table.session.session import Session
+from flowyarn.table.session.session import TableSession
 from flowyarn.table.session.sink_planning import Written, found_by, sink_rows
 from flowyarn.table.session.stream_fields import TIMESTAMP, stream_columns
 from flowyarn.table.sql.nodes import Call, Column, Name, Watermark
@@ -31,7 +31,9 @@ from flowyarn.table.translation import Translation
 # ------------------------------------------------------------------------------ streams as tables
 
 
-def relation_of(session: Session, stream: DataStream, fields_or_schema: Sequence[Any]) -> Relation:
+def relation_of(
+    session: TableSession, stream: DataStream, fields_or_schema: Sequence[Any]
+) -> Relation:
     """A stream's records as rows; see `StreamTableEnvironment.from_data_stream`."""
     if len(fields_or_schema) == 1 and isinstance(fields_or_schema[0], Schema):
         return relation_with_schema(session, stream, fields_or_schema[0], are_changes=False)
@@ -52,7 +54,7 @@ def relation_of(session: Session, stream: DataStream, fields_or_schema: Sequence
 
 
 def relation_with_schema(
-    session: Session,
+    session: TableSession,
     stream: DataStream,
     schema: Schema,
     *,
@@ -103,7 +105,9 @@ def relation_with_schema(
         ],
     )
     if latest_of:
-        relation = Latest(relation, tuple([relation.names.index(name) for name in latest_of]))
+        relation = ChangelogNormalize(
+            relation, tuple([relation.names.index(name) for name in latest_of])
+        )
     return with_schema(relation, columns, schema.watermark, session.catalogs, SqlText(""))
 
 
@@ -127,7 +131,7 @@ def _fields_of(rows: DataStream) -> tuple[RowField, ...]:
 
 
 def changes_of(
-    session: Session, relation: Relation, schema: Schema | None, mode: ChangelogMode
+    session: TableSession, relation: Relation, schema: Schema | None, mode: ChangelogMode
 ) -> DataStream:
     """A query's changes; see `StreamTableEnvironment.to_changelog_stream`."""
     if schema is not None and schema.columns:

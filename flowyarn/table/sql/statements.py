@@ -296,7 +296,9 @@ class StatementParser(QueryParser):
             return replace(self._view(path, position), replaces=True)
         action = self.need_one(("ADD", "DROP", "MODIFY", "RENAME", "RESET", "SET"))
         if self.at("PARTITION"):
-            self.refuse(f"{action} PARTITION", hint="partitions are folders: they come with files")
+            self.refuse(
+                f"{action} PARTITION", hint="partitions are directories: they come with files"
+            )
         made = AlterTable(path, action, if_exists=if_exists, position=position)
         if action == "SET":
             return replace(made, options=self.options())

@@ -21,7 +21,7 @@ from flowyarn.table.plan.expressions import (
     walk,
 )
 from flowyarn.table.plan.relations import Calc
-from flowyarn.table.plan.traits import EVERYTHING, Needs
+from flowyarn.table.plan.traits import EVERYTHING, RequiredTraits
 from flowyarn.table.runtime.evaluation.calculation import Calculation
 from flowyarn.table.runtime.operators.non_deterministic import ComputedRows
 from flowyarn.table.runtime.operators.windows import to_time
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 def computed(
     translation: Translation,
     calc: Calc,
-    needs: Needs = EVERYTHING,
+    needs: RequiredTraits = EVERYTHING,
     time_field: int | None = None,
     rows: TypeInformation | None = None,
 ) -> DataStream:
@@ -64,16 +64,16 @@ def _calculation(translation: Translation, calc: Calc) -> Calculation:
     return Calculation(calc.condition, columns, translation.settings.zone)
 
 
-def _needs_below(calc: Calc, needs: Needs) -> Needs:
+def _needs_below(calc: Calc, needs: RequiredTraits) -> RequiredTraits:
     """What a `Calc` needs of its input."""
     if needs.by is None or calc.condition is not None:
         # If an updated row no longer passes the condition, its old version must be deleted.
         return EVERYTHING
     used = [references(calc.columns[column][1]) for column in needs.by]
-    return Needs(frozenset().union(*used))
+    return RequiredTraits(frozenset().union(*used))
 
 
-def _forgets(translation: Translation, calc: Calc, needs: Needs) -> bool:
+def _forgets(translation: Translation, calc: Calc, needs: RequiredTraits) -> bool:
     """Whether the end of a row would be computed otherwise than its beginning, and that matters."""
     if not translation.updates(calc.input):
         return False

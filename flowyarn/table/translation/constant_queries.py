@@ -7,7 +7,7 @@ from typing import Any
 
 from flowyarn.common.types import Row
 from flowyarn.errors import SqlError
-from flowyarn.table.plan.relations import Calc, Literals, Relation
+from flowyarn.table.plan.relations import Calc, LogicalValues, Relation
 from flowyarn.table.plan.settings import Settings
 from flowyarn.table.runtime.evaluation.calculation import Calculation
 
@@ -24,7 +24,7 @@ def constant_rows(relation: Relation, settings: Settings) -> list[Row] | None:
     while isinstance(relation, Calc):
         calcs.append(relation)
         relation = relation.input
-    if not isinstance(relation, Literals):
+    if not isinstance(relation, LogicalValues):
         return None
     rows: list[Any] = list(relation.rows)
     for calc in reversed(calcs):

@@ -32,13 +32,16 @@ from flowyarn.table.functions.type_rules import FLOATS
 from flowyarn.table.plan.expressions import Apply, Expression, Reference, hidden_constants
 from flowyarn.table.plan.relations import Calc, Relation, StateTtl, StreamScan, TableScan, all_of
 from flowyarn.table.plan.settings import Settings
-from flowyarn.table.plan.traits import EVERYTHING, Needs
+from flowyarn.table.plan.traits import EVERYTHING, RequiredTraits
 from flowyarn.table.plan.windows import WindowColumns
 from flowyarn.table.runtime.evaluation.calculation import Calculation
 from flowyarn.table.runtime.evaluation.types import row_type
-from flowyarn.table.runtime.operators.changelog import Changes
-from flowyarn.table.runtime.operators.non_deterministic import Remembered, RowsOf
-from flowyarn.table.runtime.operators.windows import OfWindows
+from flowyarn.table.runtime.operators.changelog import ChangelogSpec
+from flowyarn.table.runtime.operators.non_deterministic import (
+    NonDeterministicMaterializer,
+    RowExpander,
+)
+from flowyarn.table.runtime.operators.windows import WindowQueryFunction
 from flowyarn.table.translation.calc import computed
 
 #: The type of the extra column behind a row that says how the row changes the table.
@@ -60,7 +63,7 @@ class Translation:
         self.env = env
         self.settings = settings
         self._uids = uids
-        self._made: defaultdict[int, dict[Needs, DataStream]] = defaultdict(dict)
+        self._made: defaultdict[int, dict[RequiredTraits, DataStream]] = defaultdict(dict)
         #: Relations that `_made` has by `id`: they must stay alive, so that no other gets the same
         #: id.
         self._kept: list[Relation] = []
@@ -70,14 +73,14 @@ class Translation:
         """Whether a relation's records have a kind of change."""
         return relation.is_updating and not self.settings.batch
 
-    def stream(self, relation: Relation, needs: Needs = EVERYTHING) -> DataStream:
+    def stream(self, relation: Relation, needs: RequiredTraits = EVERYTHING) -> DataStream:
         """The relation's records, as tuples."""
         stream = self.records(relation, needs)
         if isinstance(relation, TableScan | StreamScan):
             return self.calc(relation, stream, None, identity(relation))
         return stream
 
-    def records(self, relation: Relation, needs: Needs = EVERYTHING) -> DataStream:
+    def records(self, relation: Relation, needs: RequiredTraits = EVERYTHING) -> DataStream:
         """The relation's records; those of a source are as it makes them."""
         if isinstance(relation, TableScan | StreamScan):
             needs = EVERYTHING
@@ -106,7 +109,7 @@ class Translation:
     def rows(
         self,
         relation: Relation,
-        needs: Needs = EVERYTHING,
+        needs: RequiredTraits = EVERYTHING,
         *,
         local_times: bool = False,
         keys: Sequence[int] = (),
@@ -198,7 +201,7 @@ class Translation:
         """
         keyed = stream.key_by(*keys) if keys else stream.key_by(one_key)
         spec: specs.OperatorSpec = specs.KeyedProcessSpec(function=function, by_batch=by_batch)
-        if isinstance(function, OfWindows):
+        if isinstance(function, WindowQueryFunction):
             spec = specs.WindowTablesSpec(function=function)
         made = keyed._operator(type(relation).__name__, spec)
         return self.with_state(made, relation, in_one_place=not keys)
@@ -219,7 +222,7 @@ class Translation:
         self._uids[uid] += 1
         return f"{uid}-{self._uids[uid]}"
 
-    def remembered(self, relation: Relation, rows_of: RowsOf) -> DataStream:
+    def remembered(self, relation: Relation, rows_of: RowExpander) -> DataStream:
         """The rows that are made of each row of the one input, which are others each time.
 
         Args:
@@ -230,7 +233,7 @@ class Translation:
         stream = self.stream(given)
         order = min(given.traits.order, key=len, default=frozenset(range(len(given.fields))))
         keys = [column for column in sorted(order) if _may_be_key(given.types[column])]
-        function = Remembered(rows_of, self.changes(relation))
+        function = NonDeterministicMaterializer(rows_of, self.changes(relation))
         return self.keyed(relation, stream, keys, function)
 
     # ------------------------------------------------------------------------------------ state
@@ -238,9 +241,9 @@ class Translation:
     def changes(
         self,
         relation: Relation,
-        needs: Needs = EVERYTHING,
+        needs: RequiredTraits = EVERYTHING,
         fixed: Sequence[int] = (),
-    ) -> Changes:
+    ) -> ChangelogSpec:
         """How the records of a relation's function come and go.
 
         Args:
@@ -252,7 +255,9 @@ class Translation:
         by = None if needs.by is None else tuple(sorted(needs.by.difference(fixed)))
         batch, ttl_ms = self.settings.batch, self.settings.ttl_ms
         floats = any(kind in str(one) for one in relation.types for kind in FLOATS)
-        return Changes(given, self.updates(relation), by, batch, 0 if batch else ttl_ms, floats)
+        return ChangelogSpec(
+            given, self.updates(relation), by, batch, 0 if batch else ttl_ms, floats
+        )
 
     def ttl_ms(self, relation: Relation) -> int:
         """How long an operator keeps the rows of a relation that it is given."""
@@ -266,7 +271,7 @@ class Translation:
 
 
 @singledispatch
-def translate(relation: Relation, translation: Translation, needs: Needs) -> DataStream:
+def translate(relation: Relation, translation: Translation, needs: RequiredTraits) -> DataStream:
     """The stream of a relation; see `Translation.stream`. Each kind registers its own."""
     raise AssertionError(f"{relation.summary} cannot be translated")
 

@@ -14,24 +14,24 @@ from flowyarn.table.binder.builder import filtered, identity
 from flowyarn.table.plan.expressions import Apply, Expression
 from flowyarn.table.plan.joins import Interval, Join, TemporalJoin
 from flowyarn.table.plan.relations import Relation
-from flowyarn.table.plan.traits import Needs
+from flowyarn.table.plan.traits import RequiredTraits
 from flowyarn.table.runtime.operators.interval_join import IntervalPairs, OuterIntervalJoin
 from flowyarn.table.runtime.operators.join import (
-    JoinAtEnd,
-    Matching,
-    Pairing,
+    BatchJoin,
+    BoundedJoiner,
+    JoinCondition,
     RegularJoin,
-    VersionJoin,
+    TemporalRowTimeJoin,
     WindowJoin,
 )
-from flowyarn.table.runtime.operators.windows import OfWindows
+from flowyarn.table.runtime.operators.windows import WindowQueryFunction
 from flowyarn.table.translation.core import Translation, one_key, translate
 
 
 @translate.register
-def _(relation: Join, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: Join, translation: Translation, needs: RequiredTraits) -> DataStream:
     widths = len(relation.left.fields), len(relation.right.fields)
-    matching = Matching(widths, relation.condition, translation.settings.zone)
+    matching = JoinCondition(widths, relation.condition, translation.settings.zone)
     equal = _join_keys(relation, translation)
     interval = None if translation.settings.batch else relation.interval
     times = (None, None) if interval is None else (interval.left, interval.right)
@@ -44,7 +44,7 @@ def _(relation: Join, translation: Translation, needs: Needs) -> DataStream:
     else:
         function = _join_function(relation, translation, matching)
         spec: specs.OperatorSpec = specs.CoProcessSpec(function=function, keyed=True)
-        if isinstance(function, OfWindows):
+        if isinstance(function, WindowQueryFunction):
             spec = specs.WindowTablesSpec(function=function)
         joined = keyed[0]._with_second(keyed[1], relation.summary.partition("(")[0], spec, UNKNOWN)
     joined = translation.with_state(joined, relation, in_one_place=not equal)
@@ -55,7 +55,7 @@ def _(relation: Join, translation: Translation, needs: Needs) -> DataStream:
 
 
 def _joined_by_interval(
-    relation: Join, interval: Interval, matching: Matching, keyed: Sequence[KeyedStream]
+    relation: Join, interval: Interval, matching: JoinCondition, keyed: Sequence[KeyedStream]
 ) -> DataStream:
     """Pairs whose times are near each other; rows without a partner come when none can come."""
     if relation.kind == "INNER":
@@ -69,14 +69,14 @@ def _joined_by_interval(
 
 
 @translate.register
-def _(relation: TemporalJoin, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: TemporalJoin, translation: Translation, needs: RequiredTraits) -> DataStream:
     widths = len(relation.left.fields), len(relation.right.fields)
-    matching = Matching(widths, relation.condition, translation.settings.zone)
+    matching = JoinCondition(widths, relation.condition, translation.settings.zone)
     keyed = [
         _by_keys(side, translation, [pair[n] for pair in relation.keys], False)
         for n, side in enumerate(relation.inputs)
     ]
-    function = VersionJoin(
+    function = TemporalRowTimeJoin(
         relation.kind == "LEFT",
         matching,
         (relation.left_time, relation.right_time),
@@ -105,10 +105,10 @@ def _join_keys(
     return tuple([pair for pair in relation.keys if pair not in of_window]) or relation.keys
 
 
-def _join_function(relation: Join, translation: Translation, matching: Matching) -> Any:
-    changes, pairing = translation.changes(relation), Pairing(relation.kind, matching)
+def _join_function(relation: Join, translation: Translation, matching: JoinCondition) -> Any:
+    changes, pairing = translation.changes(relation), BoundedJoiner(relation.kind, matching)
     if translation.settings.batch:
-        return JoinAtEnd(pairing, changes)
+        return BatchJoin(pairing, changes)
     if relation.windowed:
         left, right = relation.left.window, relation.right.window
         assert left is not None and right is not None, "both have windows"

@@ -16,20 +16,32 @@ from flowyarn.records.data_types import DataTypes
 from flowyarn.table.binder.builder import identity
 from flowyarn.table.plan.aggregates import Aggregate, GroupAggregate, WindowAggregate
 from flowyarn.table.plan.expressions import Apply, Constant, Expression, conjunction
-from flowyarn.table.plan.ordering import Latest, Match, OverAggregate, Rank, Sort, Upserts
+from flowyarn.table.plan.ordering import (
+    ChangelogNormalize,
+    Match,
+    OverAggregate,
+    Rank,
+    Sort,
+    Upserts,
+)
 from flowyarn.table.plan.relations import PROCTIME, ROWTIME
 from flowyarn.table.plan.row_windows import RowWindowAggregate
-from flowyarn.table.plan.traits import Needs
+from flowyarn.table.plan.traits import RequiredTraits
 from flowyarn.table.plan.windows import Windows
 from flowyarn.table.runtime.evaluation.types import record_type
 from flowyarn.table.runtime.operators.aggregation import GroupAggregation
-from flowyarn.table.runtime.operators.match_recognize import InOrder, Matches, pattern_of
+from flowyarn.table.runtime.operators.match_recognize import Matches, RowComparator, pattern_of
 from flowyarn.table.runtime.operators.over import OverAggregation, OverFrames
-from flowyarn.table.runtime.operators.rank import LatestRow, Ranking, RowsAtEnd, TimeSort
+from flowyarn.table.runtime.operators.rank import (
+    BatchSort,
+    ChangelogNormalizeFunction,
+    TimeSort,
+    TopNFunction,
+)
 from flowyarn.table.runtime.operators.row_windows import RowWindowAggregation
-from flowyarn.table.runtime.operators.upserts import RowsOfKey
+from flowyarn.table.runtime.operators.upserts import SinkUpsertMaterializer
 from flowyarn.table.runtime.operators.windows import TumblingAggregation, aggregation
-from flowyarn.table.runtime.vectorized.local_aggregate import Combination, may_combine
+from flowyarn.table.runtime.vectorized.local_aggregate import LocalAggregate, may_combine
 from flowyarn.table.translation.core import Translation, one_key, translate
 
 #: In BATCH mode, up to this many first rows are kept sorted while the input arrives.
@@ -41,7 +53,7 @@ _ROW_NUMBER: Final = Aggregate("COUNT", (), DataTypes.BIGINT(False))
 
 
 @translate.register
-def _(relation: WindowAggregate, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: WindowAggregate, translation: Translation, needs: RequiredTraits) -> DataStream:
     windows, changes = relation.windows, translation.changes(relation)
     zone = translation.window_zone(relation.window)
     stream = translation.stream(relation.input)
@@ -57,7 +69,7 @@ def _(relation: WindowAggregate, translation: Translation, needs: Needs) -> Data
 
 
 @translate.register
-def _(relation: RowWindowAggregate, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: RowWindowAggregate, translation: Translation, needs: RequiredTraits) -> DataStream:
     if translation.updates(relation.input):
         raise SqlError("windows of rows are not supported where rows may change")
     time = None if relation.as_they_come else relation.time
@@ -78,7 +90,7 @@ def _(relation: RowWindowAggregate, translation: Translation, needs: Needs) -> D
 
 
 @translate.register
-def _(relation: GroupAggregate, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: GroupAggregate, translation: Translation, needs: RequiredTraits) -> DataStream:
     changes = translation.changes(relation, needs, range(len(relation.keys)))
     settings = translation.settings
     if not settings.batch:
@@ -110,7 +122,7 @@ def _combined(
         types, relation.keys, relation.aggregates, windows
     ):
         return stream
-    combination = Combination(
+    combination = LocalAggregate(
         record_type(types), len(relation.keys), relation.aggregates, windows, time
     )
     spec = specs.CombineSpec(combination=combination)
@@ -121,14 +133,14 @@ def _combined(
 
 
 @translate.register
-def _(relation: Rank, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: Rank, translation: Translation, needs: RequiredTraits) -> DataStream:
     batch, place = translation.settings.batch, len(relation.input.fields)
     if relation.by_time and not batch:
         return _ranked_by_time(relation, translation)
     changes = translation.changes(relation, needs, (*relation.keys, place))
     stream = translation.stream(relation.input)
     if batch and (relation.last is None or relation.last > _PLACES_MAX):
-        everything = RowsAtEnd(
+        everything = BatchSort(
             relation.order,
             changes,
             relation.first,
@@ -142,7 +154,7 @@ def _(relation: Rank, translation: Translation, needs: Needs) -> DataStream:
         window = relation.input.window
         assert window is not None, "it is in the keys"
         window_end, zone = window.end, translation.window_zone(window)
-    function = Ranking(
+    function = TopNFunction(
         relation.order,
         relation.first,
         relation.last,
@@ -183,10 +195,14 @@ def _compared(sign: str, value: Expression, number: int) -> Expression:
 
 
 @translate.register
-def _(relation: Sort, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: Sort, translation: Translation, needs: RequiredTraits) -> DataStream:
     stream, changes = translation.stream(relation.input), translation.changes(relation)
     first = relation.order[0]
-    time = None if first.descending or changes.given else relation.input.times.get(first.column)
+    time = (
+        None
+        if first.descending or changes.input_has_row_kind
+        else relation.input.times.get(first.column)
+    )
     if time == PROCTIME:
         return stream  # rows arrive in the order of processing time already
     if time == ROWTIME and not translation.settings.batch:
@@ -196,29 +212,29 @@ def _(relation: Sort, translation: Translation, needs: Needs) -> DataStream:
             "a stream without an end can only be sorted by its event time, ascending",
             hint="add LIMIT to have the first rows",
         )
-    if changes.given:
-        changes = replace(changes, at_end=True, made=False)
-        ranking = Ranking(relation.order, 1, None, False, False, None, changes)
+    if changes.input_has_row_kind:
+        changes = replace(changes, at_end=True, output_has_row_kind=False)
+        ranking = TopNFunction(relation.order, 1, None, False, False, None, changes)
         return translation.keyed(relation, stream, (), ranking)
-    return translation.keyed(relation, stream, (), RowsAtEnd(relation.order, changes))
+    return translation.keyed(relation, stream, (), BatchSort(relation.order, changes))
 
 
 @translate.register
-def _(relation: Latest, translation: Translation, needs: Needs) -> DataStream:
-    function = LatestRow(translation.changes(relation))
+def _(relation: ChangelogNormalize, translation: Translation, needs: RequiredTraits) -> DataStream:
+    function = ChangelogNormalizeFunction(translation.changes(relation))
     stream = translation.stream(relation.input)
     return translation.keyed(relation, stream, relation.keys, function)
 
 
 @translate.register
-def _(relation: Upserts, translation: Translation, needs: Needs) -> DataStream:
-    function = RowsOfKey(translation.changes(relation, needs, relation.keys))
+def _(relation: Upserts, translation: Translation, needs: RequiredTraits) -> DataStream:
+    function = SinkUpsertMaterializer(translation.changes(relation, needs, relation.keys))
     stream = translation.stream(relation.input)
     return translation.keyed(relation, stream, relation.keys, function)
 
 
 @translate.register
-def _(relation: OverAggregate, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: OverAggregate, translation: Translation, needs: RequiredTraits) -> DataStream:
     stream, changes = translation.stream(relation.input), translation.changes(relation)
     if translation.settings.batch:
         frames = OverFrames(relation.order, relation.aggregates, relation.frame, changes)
@@ -237,7 +253,7 @@ def _(relation: OverAggregate, translation: Translation, needs: Needs) -> DataSt
 
 
 @translate.register
-def _(relation: Match, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: Match, translation: Translation, needs: RequiredTraits) -> DataStream:
     zone, time = translation.settings.zone, relation.order[0].column
     in_event_time = relation.input.times[time] == ROWTIME
     columns = identity(relation.input)
@@ -246,7 +262,7 @@ def _(relation: Match, translation: Translation, needs: Needs) -> DataStream:
     if in_event_time:
         stream = translation.calc(relation.input, stream, None, columns, time)
     keyed = stream.key_by(*relation.keys) if relation.keys else stream.key_by(one_key)
-    comparator = InOrder(relation.order[1:]).compare if len(relation.order) > 1 else None
+    comparator = RowComparator(relation.order[1:]).compare if len(relation.order) > 1 else None
     pattern_stream = CEP.pattern(keyed, pattern_of(relation, zone), comparator)
     if not in_event_time:
         pattern_stream = pattern_stream.in_processing_time()

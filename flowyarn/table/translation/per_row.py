@@ -14,12 +14,12 @@ from flowyarn.table.binder.builder import identity, is_volatile
 from flowyarn.table.plan.expressions import Constant
 from flowyarn.table.plan.joins import LookupJoin
 from flowyarn.table.plan.relations import Calc, Correlate, StateTtl, Union
-from flowyarn.table.plan.traits import Needs
+from flowyarn.table.plan.traits import RequiredTraits
 from flowyarn.table.plan.windows import AssignWindows
 from flowyarn.table.runtime.evaluation.types import record_type
 from flowyarn.table.runtime.operators.changelog import INSERT
 from flowyarn.table.runtime.operators.correlate import Correlation
-from flowyarn.table.runtime.operators.join import Matching
+from flowyarn.table.runtime.operators.join import JoinCondition
 from flowyarn.table.runtime.operators.lookup import LookupFunction
 from flowyarn.table.runtime.operators.windows import SessionRows, WindowAssignment
 from flowyarn.table.translation.calc import computed
@@ -30,17 +30,17 @@ _LOOKUPS_MAX: Final = 1_000
 
 
 @translate.register
-def _(relation: Calc, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: Calc, translation: Translation, needs: RequiredTraits) -> DataStream:
     return described(computed(translation, relation, needs), relation)
 
 
 @translate.register
-def _(relation: StateTtl, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: StateTtl, translation: Translation, needs: RequiredTraits) -> DataStream:
     return translation.stream(relation.input, needs)
 
 
 @translate.register
-def _(relation: Union, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: Union, translation: Translation, needs: RequiredTraits) -> DataStream:
     streams = []
     for part in relation.parts:
         stream = translation.stream(part, needs)
@@ -52,7 +52,7 @@ def _(relation: Union, translation: Translation, needs: Needs) -> DataStream:
 
 
 @translate.register
-def _(relation: Correlate, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: Correlate, translation: Translation, needs: RequiredTraits) -> DataStream:
     # If the function gives no row for an updated input row, the rows for its old version must be
     # deleted.
     function = Correlation(
@@ -74,7 +74,7 @@ def _(relation: Correlate, translation: Translation, needs: Needs) -> DataStream
 
 
 @translate.register
-def _(relation: AssignWindows, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: AssignWindows, translation: Translation, needs: RequiredTraits) -> DataStream:
     if relation.windows.kind == "SESSION":
         return _with_sessions(relation, translation)
     kind_column = [KIND] if translation.updates(relation) else []
@@ -117,14 +117,14 @@ def _with_sessions(relation: AssignWindows, translation: Translation) -> DataStr
 
 
 @translate.register
-def _(relation: LookupJoin, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: LookupJoin, translation: Translation, needs: RequiredTraits) -> DataStream:
     widths = len(relation.input.fields), len(relation.table.fields)
     zone = translation.settings.zone
     function = LookupFunction(
         connectors.lookup(relation.table.table, [name for _, name in relation.keys]),
         tuple([value for value, _ in relation.keys]),
         relation.kind == "LEFT",
-        Matching(widths, relation.condition, zone),
+        JoinCondition(widths, relation.condition, zone),
         zone,
         relation.retry or (0, 0),
     )

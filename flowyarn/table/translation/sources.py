@@ -16,14 +16,14 @@ from flowyarn.table import connectors
 from flowyarn.table.binder.builder import identity
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.plan.relations import (
-    AssignTime,
     Calc,
-    Literals,
+    LogicalValues,
     Relation,
     StreamScan,
     TableScan,
+    WatermarkAssigner,
 )
-from flowyarn.table.plan.traits import Needs
+from flowyarn.table.plan.traits import RequiredTraits
 from flowyarn.table.runtime.evaluation.types import record_type
 from flowyarn.table.runtime.operators.windows import to_time
 from flowyarn.table.translation.calc import computed
@@ -31,7 +31,7 @@ from flowyarn.table.translation.core import Translation, changed, described, tra
 
 
 @translate.register
-def _(relation: TableScan, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: TableScan, translation: Translation, needs: RequiredTraits) -> DataStream:
     typed = connectors.gives_typed_values(relation.table)
     columns = changed("$FROM_TYPED_RECORD" if typed else "$FROM_RECORD", relation)
     strategy = _watermarks(relation, translation, columns)
@@ -40,7 +40,7 @@ def _(relation: TableScan, translation: Translation, needs: Needs) -> DataStream
 
 
 @translate.register
-def _(relation: StreamScan, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: StreamScan, translation: Translation, needs: RequiredTraits) -> DataStream:
     columns = changed("$FROM_RECORD", relation)
     if relation.with_timestamp:
         function = _WithTimestamp(relation.kinds)
@@ -94,12 +94,12 @@ def _as_values(
 
 
 @translate.register
-def _(relation: Literals, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: LogicalValues, translation: Translation, needs: RequiredTraits) -> DataStream:
     return translation.env.from_collection(relation.rows, record_type(relation.types))
 
 
 @translate.register
-def _(relation: AssignTime, translation: Translation, needs: Needs) -> DataStream:
+def _(relation: WatermarkAssigner, translation: Translation, needs: RequiredTraits) -> DataStream:
     calc = relation.input
     if not isinstance(calc, Calc):
         calc = Calc(calc, None, tuple(identity(calc)))

@@ -1,4 +1,4 @@
-"""The jobs of a folder on a cluster: which there are, and how a job is known as one of them."""
+"""The jobs of a directory on a cluster: which there are, and how a job is known as one of them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from flowyarn.common.job_status import JobStatus
 from flowyarn.config import options
 from flowyarn.errors import ClusterError
 from flowyarn.tools.apply.manifest import JobSpec
-from flowyarn.tools.apply.plan import Change, Found
+from flowyarn.tools.apply.plan import Change, ObservedJob
 from flowyarn.tools.apply.versions import Version
 from flowyarn_engine.graph.job_file import APPLIED
 
@@ -24,16 +24,16 @@ if TYPE_CHECKING:
     from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
 
-def found_jobs(rest: RestClient, folder_name: str) -> Iterator[Found]:
-    """The folder's jobs that a cluster knows, also ended ones.
+def found_jobs(rest: RestClient, directory_name: str) -> Iterator[ObservedJob]:
+    """The directory's jobs that a cluster knows, also ended ones.
 
     Args:
         rest: the cluster.
-        folder_name: the folder's; its jobs are known by it.
+        directory_name: the directory's; its jobs are known by it.
     """
     for job in rest.get("/jobs/overview")["jobs"]:
         applied = job.get("applied")
-        if not applied or applied["folder"] != folder_name:
+        if not applied or applied["directory"] != directory_name:
             continue
         status, kept = JobStatus(job["state"]), None
         if status.is_terminal_state():
@@ -43,10 +43,12 @@ def found_jobs(rest: RestClient, folder_name: str) -> Iterator[Found]:
                 # The job has never come up, so all is still where it began.
                 kept = kept or applied.get("begins_from")
         version = Version(**applied["version"])
-        yield Found(applied["name"], job["jid"], version, status, job["start-time"], kept)
+        yield ObservedJob(applied["name"], job["jid"], version, status, job["start-time"], kept)
 
 
-def recorded_jobs(session: YarnCluster, manifest: str, specs: Iterable[JobSpec]) -> Iterator[Found]:
+def recorded_jobs(
+    session: YarnCluster, manifest: str, specs: Iterable[JobSpec]
+) -> Iterator[ObservedJob]:
     """Yield the last job that other YARN applications have run for each of these entries.
 
     Raises:
@@ -73,14 +75,14 @@ def recorded_jobs(session: YarnCluster, manifest: str, specs: Iterable[JobSpec])
             version = Version(**json.loads(record.applied)["version"])
             status = JobStatus[record.status or "FAILED"]
             started_ms = record.started_ms
-            yield Found(
+            yield ObservedJob(
                 spec.name, record.job_id, version, status, started_ms, state or None, is_lost
             )
 
 
-def mark(graph: JobGraph, folder_name: str, spec: JobSpec, version: Version) -> None:
+def mark(graph: JobGraph, directory_name: str, spec: JobSpec, version: Version) -> None:
     """Have a job known by its entry, and by its version."""
-    said = {"folder": folder_name, "name": spec.name, "version": asdict(version)}
+    said = {"directory": directory_name, "name": spec.name, "version": asdict(version)}
     graph.configuration[APPLIED] = json.dumps(said)
 
 

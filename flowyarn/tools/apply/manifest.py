@@ -1,4 +1,4 @@
-"""`jobs.yaml`: the jobs of a folder. Its words are those of Flink's Kubernetes operator."""
+"""`jobs.yaml`: the jobs of a directory. Its words are those of Flink's Kubernetes operator."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from flowyarn.errors import ConfigurationError
 
-#: The name of the file that describes a folder of jobs.
+#: The name of the file that describes a directory of jobs.
 MANIFEST: Final = "jobs.yaml"
 #: The largest number of parts in an option's key.
 _NESTING_MAX: Final = 16
@@ -24,7 +24,7 @@ class JobSpec(Struct, frozen=True, kw_only=True):
 
     Attributes:
         name: the entry's key: by it the job is known.
-        program: what `flow run` takes, relative to the folder; "" with `py_module`.
+        program: what `flow run` takes, relative to the directory; "" with `py_module`.
         args: the program's own.
         entry_class: as `flow run -c`.
         py_module, py_files, py_archives, py_requirements: as `-pym`, `-pyfs`, `-pyarch`, `-pyreq`.
@@ -53,26 +53,26 @@ class JobSpec(Struct, frozen=True, kw_only=True):
 
 
 class Manifest(Struct, frozen=True):
-    """A folder of jobs.
+    """A directory of jobs.
 
     Attributes:
-        folder: what paths are relative to.
-        name: tells its jobs from those of other folders on the same cluster.
+        directory: what paths are relative to.
+        name: tells its jobs from those of other directories on the same cluster.
         target: as `flow run -t`; None: as configured.
         jobs: in the order of the file.
     """
 
-    folder: Path
+    directory: Path
     name: str
     target: str | None
     jobs: tuple[JobSpec, ...]
 
 
 def read_manifest(path: Path) -> Manifest:
-    """The jobs of a folder.
+    """The jobs of a directory.
 
     Args:
-        path: the folder, or its `jobs.yaml`, which may have another name.
+        path: the directory, or its `jobs.yaml`, which may have another name.
 
     Raises:
         ConfigurationError: there is no such file, or something in it is wrong; names file and line.
@@ -86,7 +86,7 @@ def read_manifest(path: Path) -> Manifest:
     except OSError as error:
         raise ConfigurationError(
             f"{file} cannot be read: {error.strerror}",
-            hint=f"`flow apply` wants a folder with a {MANIFEST}, which names its jobs",
+            hint=f"`flow apply` wants a directory with a {MANIFEST}, which names its jobs",
         ) from error
     except (yaml.YAMLError, UnicodeDecodeError, RecursionError) as error:
         mark = getattr(error, "problem_mark", None)
@@ -98,8 +98,8 @@ def read_manifest(path: Path) -> Manifest:
     jobs = tuple(
         reader.job(name, key, value, common) for name, key, value in reader.entries(said["jobs"])
     )
-    folder = file.resolve().parent
-    return Manifest(folder, said.get("name") or folder.name, said.get("target"), jobs)
+    directory = file.resolve().parent
+    return Manifest(directory, said.get("name") or directory.name, said.get("target"), jobs)
 
 
 class _Reader:

@@ -1,4 +1,4 @@
-"""What is to be done so that a cluster runs the jobs of a folder. Pure: it decides, no more."""
+"""What is to be done so that a cluster runs the jobs of a directory. Pure: it decides, no more."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from flowyarn.tools.apply.manifest import STATELESS, SUSPENDED, JobSpec
 from flowyarn.tools.apply.versions import Version
 
 
-class Wanted(Struct, frozen=True):
-    """A job as the folder has it."""
+class DesiredJob(Struct, frozen=True):
+    """A job as the directory has it."""
 
     spec: JobSpec
     version: Version
 
 
-class Found(Struct, frozen=True):
-    """A job that the cluster runs, or has run, for an entry of the folder.
+class ObservedJob(Struct, frozen=True):
+    """A job that the cluster runs, or has run, for an entry of the directory.
 
     Attributes:
         kept: where its state is, of one that is over: the savepoint it was stopped with, or the
@@ -59,19 +59,20 @@ class Change(Struct, frozen=True):
     name: str
     action: Action
     why: str
-    job: Found | None = None
+    job: ObservedJob | None = None
     begins_from: str | None = None
 
 
 def decide(
-    wanted: Iterable[Wanted], found: Sequence[Found], *, prune: bool = False
+    wanted: Iterable[DesiredJob], found: Sequence[ObservedJob], *, prune: bool = False
 ) -> list[Change]:
-    """The changes that make of what is found what is wanted: the folder's jobs first, in its order.
+    """The changes that make of what is found what is wanted: the directory's jobs first, in its
+    order.
 
     Args:
-        wanted: the folder's jobs.
-        found: those of the cluster that were started for this folder, also ended ones.
-        prune: jobs that are not in the folder any more are stopped.
+        wanted: the directory's jobs.
+        found: those of the cluster that were started for this directory, also ended ones.
+        prune: jobs that are not in the directory any more are stopped.
 
     Raises:
         ClusterError: two jobs run for one entry.
@@ -85,18 +86,18 @@ def decide(
     for name in dict.fromkeys(job.name for job in found if job.name not in names):
         job = _running([one for one in found if one.name == name])
         if job is not None and prune:
-            changes.append(Change(name, Action.STOP, "not in the folder any more", job))
+            changes.append(Change(name, Action.STOP, "not in the directory any more", job))
         elif job is not None:
-            why = "not in the folder any more; --prune stops it with a savepoint"
+            why = "not in the directory any more; --prune stops it with a savepoint"
             changes.append(Change(name, Action.KEEP, why, job))
     return changes
 
 
-def _start_ms(job: Found) -> int:
+def _start_ms(job: ObservedJob) -> int:
     return job.start_ms
 
 
-def _running(jobs: Sequence[Found]) -> Found | None:
+def _running(jobs: Sequence[ObservedJob]) -> ObservedJob | None:
     running = [job for job in jobs if not job.status.is_terminal_state()]
     if len(running) > 1:
         raise ClusterError(
@@ -107,7 +108,7 @@ def _running(jobs: Sequence[Found]) -> Found | None:
     return running[0] if running else None
 
 
-def _change(wanted: Wanted, running: Found | None, last: Found | None) -> Change:
+def _change(wanted: DesiredJob, running: ObservedJob | None, last: ObservedJob | None) -> Change:
     """What becomes of one entry.
 
     Args:

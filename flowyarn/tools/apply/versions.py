@@ -37,15 +37,15 @@ class Version(Struct, frozen=True):
         return tuple(name for name, digest in asdict(self).items() if then[name] != digest)
 
 
-def version_of(spec: JobSpec, folder: Path, graph: JobGraph) -> Version:
+def version_of(spec: JobSpec, directory: Path, graph: JobGraph) -> Version:
     """The version of a job that was built.
 
     Args:
         spec: its entry.
-        folder: what the entry's paths are relative to.
+        directory: what the entry's paths are relative to.
         graph: what the program has made.
     """
-    program = folder / spec.program
+    program = directory / spec.program
     main_file = program.read_bytes() if spec.program and program.is_file() else b""
     environment = graph.environment
     files = [(one.name, one.blob or one.path) for one in graph.cached_files]

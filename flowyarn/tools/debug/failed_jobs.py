@@ -11,7 +11,7 @@ from flowyarn.tools.options import ClusterOptions, YarnOptions
 
 
 def is_path(job: str) -> bool:
-    """Whether a job is named by the folder of its checkpoints; a name may have a slash, too."""
+    """Whether a job is named by the directory of its checkpoints; a name may have a slash, too."""
     return "://" in job or ("/" in job and Path(job).is_dir())
 
 
@@ -20,7 +20,9 @@ def names_cluster(cluster: ClusterOptions, yarn: YarnOptions) -> bool:
     return bool(cluster.jobmanager or cluster.target or yarn.application_id)
 
 
-def folder_of(job: str | None, cluster: ClusterOptions, yarn: YarnOptions, temporary: Path) -> Path:
+def directory_of(
+    job: str | None, cluster: ClusterOptions, yarn: YarnOptions, temporary: Path
+) -> Path:
     """Copy a job's failed calls, dead-letter records and program into `temporary`.
 
     Args:
@@ -35,10 +37,10 @@ def folder_of(job: str | None, cluster: ClusterOptions, yarn: YarnOptions, tempo
     """
     from flowyarn_engine.entrypoint.job_state import namesakes_with_dead_letters
 
-    folder = _fetch(job, cluster, yarn, temporary)
-    for path in namesakes_with_dead_letters(folder):
+    directory = _fetch(job, cluster, yarn, temporary)
+    for path in namesakes_with_dead_letters(directory):
         say(f"note: another job of this name has dead-letter records too: {path}")
-    return folder
+    return directory
 
 
 def _fetch(job: str | None, cluster: ClusterOptions, yarn: YarnOptions, temporary: Path) -> Path:
@@ -47,8 +49,8 @@ def _fetch(job: str | None, cluster: ClusterOptions, yarn: YarnOptions, temporar
 
     if job is not None and is_path(job):
         return unpack(failed_calls_beside(job), temporary / "job")
-    folder = None if names_cluster(cluster, yarn) else find_local(job)
-    if folder is not None and (archive := local_failed_calls(folder.name)) is not None:
+    directory = None if names_cluster(cluster, yarn) else find_local(job)
+    if directory is not None and (archive := local_failed_calls(directory.name)) is not None:
         return unpack(archive, temporary / "job")
     if job is None:
         raise UsageError(
@@ -58,7 +60,7 @@ def _fetch(job: str | None, cluster: ClusterOptions, yarn: YarnOptions, temporar
     return _bring(job, cluster, yarn, temporary / "job")
 
 
-def _bring(job: str, cluster: ClusterOptions, yarn: YarnOptions, folder: Path) -> Path:
+def _bring(job: str, cluster: ClusterOptions, yarn: YarnOptions, directory: Path) -> Path:
     """Copy a job's failed calls and program into a directory, from its cluster or from storage.
 
     Raises:
@@ -68,10 +70,10 @@ def _bring(job: str, cluster: ClusterOptions, yarn: YarnOptions, folder: Path) -
     from flowyarn.tools.targets import LOCAL, cluster_client, find_target
 
     try:
-        return fetch(cluster_client(cluster, yarn), job, folder)
+        return fetch(cluster_client(cluster, yarn), job, directory)
     except (ClusterError, UsageError) as error:
         if (archive := _from_storage(job, cluster)) is not None:
-            return unpack(archive, folder)
+            return unpack(archive, directory)
         is_local = not names_cluster(cluster, yarn) and find_target(cluster, yarn).name == LOCAL
         if isinstance(error, ClusterError) and is_local:
             raise ClusterError(
@@ -85,12 +87,12 @@ def _bring(job: str, cluster: ClusterOptions, yarn: YarnOptions, folder: Path) -
 def _from_storage(job: str, cluster: ClusterOptions) -> bytes | None:
     """Return what a job has left on HDFS or in a dead-letter directory, as a zip archive."""
     from flowyarn.common.configuration import Configuration
-    from flowyarn.deployment.yarn.yarn_cluster import failed_calls_of_ended, staging_folder
+    from flowyarn.deployment.yarn.yarn_cluster import failed_calls_of_ended, staging_directory
     from flowyarn.tools.targets import find_target
     from flowyarn_engine.entrypoint.job_state import search_dead_letters
 
     values = find_target(replace(cluster, target="local", jobmanager=None)).configuration
     if (archive := failed_calls_of_ended(values, job)) is not None:
         return archive
-    on_hdfs = [f"{base}/dead-letters"] if (base := staging_folder(values)) else []
+    on_hdfs = [f"{base}/dead-letters"] if (base := staging_directory(values)) else []
     return search_dead_letters(job, Configuration(values), on_hdfs)

@@ -12,8 +12,8 @@ from typing import Any, Final
 from flowyarn.errors import FlowyarnError
 from flowyarn.records.literals import plain
 from flowyarn.system.text import printable, short
-from flowyarn.testing.failed_call_replay import CallAgain
-from flowyarn.tools.debug.single_record import OwnRecord
+from flowyarn.testing.failed_call_replay import FailedCallReplay
+from flowyarn.tools.debug.single_record import SingleRecordRun
 from flowyarn_engine.taskmanager.failures.error_report import (
     is_ours,
     is_users,
@@ -38,7 +38,9 @@ class _AtUsersLine(Pdb):
             self.curframe_locals = self.curframe.f_locals
 
 
-def call_and_debug(call: CallAgain | OwnRecord, debugs: bool = True) -> tuple[bool, Any]:
+def call_and_debug(
+    call: FailedCallReplay | SingleRecordRun, debugs: bool = True
+) -> tuple[bool, Any]:
     """Make a call again; where it fails, open pdb there, else print what it gives.
 
     Args:

@@ -20,9 +20,9 @@ from flowyarn.records.literals import read_literals
 from flowyarn.system.error_text import describe
 from flowyarn.system.read_only import enter_read_only_mode_if_requested, warn_about_blocked_effects
 from flowyarn.system.standard_streams import say
-from flowyarn.testing.failed_call_replay import CallAgain, call_again
+from flowyarn.testing.failed_call_replay import FailedCallReplay, call_again
 from flowyarn.tools.debug.post_mortem import call_and_debug
-from flowyarn.tools.debug.single_record import Given, OwnRecord
+from flowyarn.tools.debug.single_record import SingleRecordRequest, SingleRecordRun
 from flowyarn.tools.deployed_program import DeployedProgram
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
@@ -45,19 +45,22 @@ def debug_call(
     """Make the call of a file again, in a job; whether it went well.
 
     Args:
-        path: the file: a failed call, or a `Given`. What the call gives is written beside it.
+        path: the file: a failed call, or a `SingleRecordRequest`. What the call gives is written
+            beside it.
         graph, blob, files: see `call_again`.
 
     Raises:
         FlowyarnError: the job has no such function, or the file is no failed call.
     """
     said = read_literals(path.read_text())
-    call: CallAgain | OwnRecord
-    if "error" in said:  # every failed call has one, so a stranger's case is never a `Given`
+    call: FailedCallReplay | SingleRecordRun
+    if (
+        "error" in said
+    ):  # every failed call has one, so a stranger's case is never a `SingleRecordRequest`
         may_import = TRUSTED_VARIABLE in os.environ
         call = call_again(FailedCall(said), graph, blob, files, may_import=may_import)
     else:
-        call = OwnRecord(Given(**said), graph, blob, files)
+        call = SingleRecordRun(SingleRecordRequest(**said), graph, blob, files)
     went_well, result = call_and_debug(call, debugs=ALONE_VARIABLE not in os.environ)
     if went_well:
         path.with_name(path.name + RESULT_SUFFIX).write_text(repr(result))
@@ -77,11 +80,11 @@ def debug_pipeline(path: Path, pipeline: Pipeline) -> bool:
 
 def main() -> int:
     """Call what the first argument names, with the program in the second; the exit code."""
-    path, folder = map(Path, sys.argv[1:])
+    path, directory = map(Path, sys.argv[1:])
     enter_read_only_mode_if_requested()
     with tempfile.TemporaryDirectory(prefix="flowyarn-debug-") as work_dir:
         try:
-            program = DeployedProgram(folder)
+            program = DeployedProgram(directory)
             files = program.enter(Path(work_dir))
             debug_call(path, program.graph, program.blob, files)
         except FlowyarnError as error:

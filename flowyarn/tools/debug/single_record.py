@@ -47,18 +47,18 @@ from flowyarn_engine.state.timers import EVENT_TIMERS, PROCESSING_TIMERS
 from flowyarn_engine.taskmanager.failures.error_report import users_call
 from flowyarn_engine.taskmanager.snapshot.state_reader import read_state
 
-#: Options that have no meaning here: the folders are a cluster's, and a failure is to be seen.
+#: Options that have no meaning here: the directories are a cluster's, and a failure is to be seen.
 _NOT_HERE: Final = (options.ROCKSDB_LOCAL_DIR, options.TMP_DIRS, options.FAILED_RECORDS)
 #: How far the clock is moved to end all windows of processing time (ms).
 _CENTURY_MS: Final = 100 * 365 * 24 * 3600 * 1000
 
 
-class Given(Struct, frozen=True, kw_only=True):
+class SingleRecordRequest(Struct, frozen=True, kw_only=True):
     """What `flow debug --operator` was told.
 
     Attributes:
-        savepoint: the savepoint or checkpoint with the state, or the folder of a job's.
-        copy: the folder that a checkpoint is copied to, as far as it is needed.
+        savepoint: the savepoint or checkpoint with the state, or the directory of a job's.
+        copy: the directory that a checkpoint is copied to, as far as it is needed.
         operator: the step's uid, name or id.
         record: as it was typed.
         key: as it was typed; None: the program tells the record's key.
@@ -75,7 +75,7 @@ class Given(Struct, frozen=True, kw_only=True):
     input_index: int = 0
 
 
-class OwnRecord:
+class SingleRecordRun:
     """The step, ready to get the record. Use it as a context: that opens and closes its functions.
 
     Args:
@@ -91,7 +91,7 @@ class OwnRecord:
 
     def __init__(
         self,
-        given: Given,
+        given: SingleRecordRequest,
         graph: JobGraph,
         load_blob: Callable[[str], bytes],
         files: Mapping[str, str] = {},
@@ -150,7 +150,7 @@ class OwnRecord:
         narrow = partial(self._narrow, operator.id)
         path, told = steady(self._given.savepoint, Path(self._given.copy), narrow)
         print(printable(f"With the state of {told}:"))
-        folder, content = find_savepoint(path)
+        directory, content = find_savepoint(path)
         group, groups = self._group(operator.id, content)
         # Each group gets a subtask of its own here, which keeps nothing of the other groups.
         alone = JobGraph(allow_non_restored_state=True)
@@ -158,7 +158,7 @@ class OwnRecord:
             id=vertex.id, parallelism=groups, max_parallelism=groups, max_parallelism_set=True
         )
         one.operators.add().CopyFrom(operator)
-        restore = Restore(content, folder, alone).of(one, group)
+        restore = Restore(content, directory, alone).of(one, group)
         if restore is None:
             print(f"  (it has nothing of {printable(self._name)}: is the step's uid another one?)")
             return group, groups, None, None
@@ -182,7 +182,7 @@ class OwnRecord:
                     if operator.id != operator_id or (one.distribution == KEYED and not has_group):
                         del subtask.sections[index]
 
-    def __enter__(self) -> OwnRecord:
+    def __enter__(self) -> SingleRecordRun:
         self._open(self._harness)
         if self._keyed:
             print(f"  key       {printable(short(self._key))}")
@@ -213,11 +213,11 @@ class OwnRecord:
         before = len(harness.records)
         try:
             batch = batch.with_keys([self._key]) if self._keyed else batch
-            harness.feed_batch(batch, self._given.input_index)
+            harness.process_batch(batch, self._given.input_index)
             if self._has_windows:
                 return self._of_windows()
             if isinstance(self._blob.spec, AsyncWaitSpec):
-                harness.end()  # waits for the answer
+                harness.end_input()  # waits for the answer
         except Exception as error:  # the record is anything that somebody has typed
             if users_call(error)[0] is not None or isinstance(error, FlowyarnError):
                 raise
@@ -240,7 +240,7 @@ class OwnRecord:
         try:
             self._open(other)
             for harness in (other, self._harness):
-                harness.watermark(MAX_WATERMARK)
+                harness.process_watermark(MAX_WATERMARK)
                 harness.advance_time(_CENTURY_MS)
         finally:
             other.chain.close()

@@ -16,11 +16,11 @@ from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import ClusterError, FlowyarnError, ProgramError, StateError, UsageError
 from flowyarn.io.filesystems import absolute
 from flowyarn.system.text import printable
-from flowyarn.tools.debug.failed_jobs import folder_of, is_path, names_cluster
+from flowyarn.tools.debug.failed_jobs import directory_of, is_path, names_cluster
 from flowyarn.tools.options import ClusterOptions, YarnOptions
-from flowyarn.tools.rehearse.runner import Trials, Version
+from flowyarn.tools.rehearse.runner import RehearsalRunner, Version
 from flowyarn.tools.targets import cluster_client
-from flowyarn_engine.entrypoint.job_state import job_folder, last_checkpoint, steady
+from flowyarn_engine.entrypoint.job_state import job_directory, last_checkpoint, steady
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
 #: Options of a replay. The second attempt has the state of a key as it was before the call.
@@ -28,8 +28,8 @@ _REPLAY: Final = {
     "restart-strategy.type": "fixed-delay",
     "restart-strategy.fixed-delay.attempts": "1",
     "restart-strategy.fixed-delay.delay": "0 ms",
-    "task.keep-failed-calls": "true",
-    "task.failed-records.put-aside": "0",
+    "task.failed-calls.capture.enabled": "true",
+    "task.dead-letter.max-records": "0",
 }
 
 
@@ -37,12 +37,12 @@ class DebuggedJob:
     """A job that runs or has ended, with its program and its state.
 
     Args:
-        job: its id or name, or the folder of its checkpoints; None: the one that failed last.
+        job: its id or name, or the directory of its checkpoints; None: the one that failed last.
         cluster, yarn: where it is looked for, before it is among those that failed on this machine.
-        temporary: an empty folder of this user's alone.
+        temporary: an empty directory of this user's alone.
 
     Attributes:
-        program: the folder of its program; None: that is not kept.
+        program: the directory of its program; None: that is not kept.
 
     Raises:
         FlowyarnError: there is no such job.
@@ -55,7 +55,7 @@ class DebuggedJob:
         self._rest: RestClient | None = None
         self.program: Path | None = None
         if job is None or is_path(job):
-            self.program = folder_of(job, cluster, yarn, temporary)
+            self.program = directory_of(job, cluster, yarn, temporary)
             return
         try:
             rest = cluster_client(cluster, yarn)
@@ -64,7 +64,7 @@ class DebuggedJob:
             is_here = not names_cluster(cluster, yarn) and find_local(job) is not None
             if isinstance(error, UsageError) and not is_here:
                 raise
-            self.program = folder_of(job, cluster, yarn, temporary)
+            self.program = directory_of(job, cluster, yarn, temporary)
             return
         self._rest, self._path = rest, f"/jobs/{job_id}"
         self._status = JobStatus(rest.get(self._path)["state"])
@@ -89,7 +89,7 @@ class DebuggedJob:
         if not path:
             raise StateError(
                 "the job has no checkpoint, so its state is not known",
-                hint="--since names a savepoint; a job that runs with "
+                hint="--fromSavepoint names a savepoint; a job that runs with "
                 "execution.checkpointing.interval leaves its last checkpoint when it fails",
             )
         return repr({**given, "savepoint": absolute(path), "copy": str(self._temporary / "state")})
@@ -102,7 +102,7 @@ class DebuggedJob:
             allowed: the hosts and programs that functions may reach.
 
         Returns:
-            The folder with the failed calls; None: it went well.
+            The directory with the failed calls; None: it went well.
 
         Raises:
             ProgramError: it has failed, but by no function's call.
@@ -113,7 +113,7 @@ class DebuggedJob:
             savepoint, told = steady(path, self._temporary / "state")
         click.echo(printable(f"Everything since {told}, muted ..."))
         runs = self._temporary / "run"
-        trials = Trials(
+        trials = RehearsalRunner(
             cluster=self._cluster,
             yarn=self._yarn,
             savepoint=savepoint,
@@ -152,5 +152,5 @@ class DebuggedJob:
                 carry_out(self._rest, checkpoints, {})
                 latest = self._rest.get(checkpoints)["latest"]
         last = kept_state(self._status, {**latest, "savepoint": None})
-        # The job's folder is named, since the checkpoint may be deleted before it is read.
-        return job_folder(last) if last else graph.savepoint_path
+        # The job's directory is named, since the checkpoint may be deleted before it is read.
+        return job_directory(last) if last else graph.savepoint_path

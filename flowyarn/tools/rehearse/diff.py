@@ -97,7 +97,7 @@ class Differences:
         )
         if self.noise:
             yield f"  {self.noise:,} rows differ between two runs of the old version" + (
-                "" if self._by else ": --by FIELDS would tell them from changes"
+                "" if self._by else ": --key FIELDS would tell them from changes"
             )
         keys = [*self.gone, *(key for key in self.came if key not in self.gone)]
         for key in keys[:SHOWN_MAX]:

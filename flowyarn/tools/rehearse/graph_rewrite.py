@@ -32,12 +32,12 @@ from flowyarn.records.batch import RecordBatch
 from flowyarn.records.literals import plain
 from flowyarn.system.cloudpickle_io import dumps, loads
 from flowyarn.system.ids import random_id
-from flowyarn.tools.rehearse.spec import ROWS_SUFFIX, Trial
+from flowyarn.tools.rehearse.spec import ROWS_SUFFIX, RehearsalSpec
 from flowyarn_engine.entrypoint.savepoint_content import check_state
 from flowyarn_engine.graph.job_file import APPLIED
 from flowyarn_engine.graph.job_graph import BuiltJob
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph, JobVertex, OperatorDescriptor
-from flowyarn_engine.graph.rehearsal import REHEARSED, Rehearsed
+from flowyarn_engine.graph.rehearsal import REHEARSED, RehearsalConfig
 
 #: Options that are left out, since the job would leave something behind, or be taken for the real
 #: one by `flow apply`.
@@ -45,7 +45,7 @@ _NOT_HERE: Final = (
     *(options.CHECKPOINT_INTERVAL.key, options.CHECKPOINT_DIR.key, options.SAVEPOINT_DIR.key),
     *(options.RECOVERY_PATH.key, APPLIED),
 )
-#: Options that name folders of the cluster's machines.
+#: Options that name directories of the cluster's machines.
 _OF_THE_CLUSTER: Final = (options.ROCKSDB_LOCAL_DIR.key, options.TMP_DIRS.key)
 #: The kind of the replaced sinks: no savepoint has state of it.
 _KIND: Final = "RehearsedSink"
@@ -64,11 +64,15 @@ class RehearsedJob:
         trial: which run it is for.
         graph: the real job; it is changed.
         load_blob: gives a blob of it.
-        ends: see `Source.read_again`.
+        ends: see `Source.bounded_replay`.
     """
 
     def __init__(
-        self, trial: Trial, graph: JobGraph, load_blob: Callable[[str], bytes], ends: dict[str, Any]
+        self,
+        trial: RehearsalSpec,
+        graph: JobGraph,
+        load_blob: Callable[[str], bytes],
+        ends: dict[str, Any],
     ) -> None:
         self._trial = trial
         self._graph = graph
@@ -89,7 +93,7 @@ class RehearsedJob:
         graph.name = f"{graph.name} (tried out: {trial.name})"
         for key in _NOT_HERE:
             graph.configuration.pop(key, None)
-        said = Rehearsed(folder=trial.folder, allowed=trial.allowed)
+        said = RehearsalConfig(directory=trial.directory, allowed=trial.allowed)
         graph.configuration[REHEARSED] = msgspec.json.encode(said).decode()
         graph.configuration.update({options.RESTART_STRATEGY.key: "none", **trial.options})
         graph.cancel_on_client_exit = bool(trial.job_file)
@@ -131,7 +135,7 @@ class RehearsedJob:
             if is_source:
                 if not isinstance(blob.spec, SourceSpec):
                     raise ProgramError(f"what {operator.name} has read cannot be read again")
-                spec = replace(blob.spec, source=blob.spec.source.read_again(self._ends))
+                spec = replace(blob.spec, source=blob.spec.source.bounded_replay(self._ends))
                 changed = replace(blob, spec=spec)
             else:
                 changed = replace(blob, spec=SinkSpec(sink=self._rows_of(operator)))
@@ -146,7 +150,7 @@ class RehearsedJob:
         name = re.sub("[/:]", "_", table[1] if table else sink.name.removeprefix("Sink: "))[:100]
         self._names[name] += 1
         number = f" {self._names[name]}" if self._names[name] > 1 else ""
-        return Rows(join(self._trial.folder, f"{name}{number}{ROWS_SUFFIX}"))
+        return Rows(join(self._trial.directory, f"{name}{number}{ROWS_SUFFIX}"))
 
 
 class Rows(Sink):

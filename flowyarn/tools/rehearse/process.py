@@ -21,7 +21,7 @@ from flowyarn.system.read_only import enter_read_only_mode
 from flowyarn.system.standard_streams import say
 from flowyarn.tools.deployed_program import DeployedProgram
 from flowyarn.tools.rehearse.graph_rewrite import RehearsedJob
-from flowyarn.tools.rehearse.spec import Trial
+from flowyarn.tools.rehearse.spec import RehearsalSpec
 from flowyarn_engine.graph.job_file import write_job
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
 
@@ -36,10 +36,10 @@ def rehearse_pipeline(pipeline: Pipeline) -> None:
         FlowyarnError: it cannot be tried out, or has failed.
     """
     built = build_job(pipeline, embedded=True)
-    _rehearse(Trial.of_this_process(), built.graph, built.blobs.__getitem__)
+    _rehearse(RehearsalSpec.of_this_process(), built.graph, built.blobs.__getitem__)
 
 
-def _rehearse(trial: Trial, graph: JobGraph, load_blob: Callable[[str], bytes]) -> None:
+def _rehearse(trial: RehearsalSpec, graph: JobGraph, load_blob: Callable[[str], bytes]) -> None:
     from flowyarn_engine.entrypoint.minicluster import MiniCluster
 
     if graph.environment.archives and not trial.job_file:
@@ -62,7 +62,9 @@ def _rehearse(trial: Trial, graph: JobGraph, load_blob: Callable[[str], bytes]) 
 
 def main() -> int:
     """Try out the deployed program that the first argument names; the exit code."""
-    trial = Trial.of_this_process()  # the program's own variables will replace those of the process
+    trial = (
+        RehearsalSpec.of_this_process()
+    )  # the program's own variables will replace those of the process
     enter_read_only_mode(trial.allowed)
     with tempfile.TemporaryDirectory(prefix="flowyarn-rehearsal-") as work_dir:
         try:

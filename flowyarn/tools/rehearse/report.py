@@ -11,7 +11,7 @@ import click
 from flowyarn.errors import UsageError
 from flowyarn.system.text import printable
 from flowyarn.tools.rehearse.diff import Differences
-from flowyarn.tools.rehearse.runner import Outcome
+from flowyarn.tools.rehearse.runner import RehearsalResult
 from flowyarn.tools.rehearse.spec import ROWS_SUFFIX
 from flowyarn_engine.entrypoint.job_state import open_windows
 
@@ -19,7 +19,7 @@ from flowyarn_engine.entrypoint.job_state import open_windows
 RUNS: Final = ("old", "again", "new")
 
 
-def show_costs(outcomes: Mapping[str, Outcome]) -> None:
+def show_costs(outcomes: Mapping[str, RehearsalResult]) -> None:
     """Show what the versions have cost, and on how many records their functions have failed."""
     click.echo(f"{'':8}{'CPU':>10}{'memory':>10}{'state':>11}{'errors':>8}")
     for name in ("old", "new"):
@@ -40,21 +40,23 @@ def _size(size_bytes: float) -> str:
     return f"{size_bytes:.0f} B"
 
 
-def show_rows(folder: Path, by: Sequence[str]) -> bool:
+def show_rows(directory: Path, by: Sequence[str]) -> bool:
     """Show how the rows of each sink differ; whether they do.
 
     Raises:
         UsageError: no row has one of the fields.
     """
-    names = sorted({path.name for run in RUNS for path in (folder / run).glob(f"*{ROWS_SUFFIX}")})
+    names = sorted(
+        {path.name for run in RUNS for path in (directory / run).glob(f"*{ROWS_SUFFIX}")}
+    )
     found: dict[str, Differences] = {}
     for name in names:
-        runs = [folder / run / name for run in RUNS]
+        runs = [directory / run / name for run in RUNS]
         lines = [path.read_text("utf-8").splitlines() if path.exists() else [] for path in runs]
         found[name.removesuffix(ROWS_SUFFIX)] = Differences(lines, by)
     met = set().union(*(one.met for one in found.values()))
     if any(found.values()) and (missing := set(by) - met):
-        raise UsageError(f"--by: no row has a field {', '.join(sorted(missing))}")
+        raise UsageError(f"--key: no row has a field {', '.join(sorted(missing))}")
     for sink, differences in found.items():
         click.echo()
         for line in differences.describe(sink):

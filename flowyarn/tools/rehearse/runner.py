@@ -26,7 +26,7 @@ from flowyarn.common.completable_future import CompletableFuture
 from flowyarn.common.configuration import Configuration
 from flowyarn.common.job_execution_result import JobExecutionResult
 from flowyarn.config.options import CLIENT_HEARTBEAT_INTERVAL
-from flowyarn.deployment.program.runner import TRIAL_VARIABLE
+from flowyarn.deployment.program.runner import REHEARSAL_SPEC_VARIABLE
 from flowyarn.errors import ClusterUnreachableError, FlowyarnError, JobFailedError, ReadOnlyError
 from flowyarn.io.filesystems import join
 from flowyarn.system.ids import random_id
@@ -34,16 +34,16 @@ from flowyarn.system.read_only import allow_hint
 from flowyarn.system.text import printable
 from flowyarn.tools.launch import build_submission, launch
 from flowyarn.tools.options import ClusterOptions, ProgramOptions, YarnOptions
-from flowyarn.tools.rehearse.spec import ROWS_SUFFIX, Trial
+from flowyarn.tools.rehearse.spec import ROWS_SUFFIX, RehearsalSpec
 from flowyarn.tools.targets import cluster_client
-from flowyarn_engine.entrypoint.job_state import SharedFolder
+from flowyarn_engine.entrypoint.job_state import SharedDirectory
 from flowyarn_engine.graph.job_file import read_job
-from flowyarn_engine.graph.rehearsal import NOTES_SUFFIX, REHEARSAL_VARIABLE, Notes
+from flowyarn_engine.graph.rehearsal import NOTES_SUFFIX, REHEARSAL_VARIABLE, RehearsalReport
 
-#: A program as it is now, or the folder of one as it was deployed.
+#: A program as it is now, or the directory of one as it was deployed.
 Version = ProgramOptions | Path
 
-#: The file in the folder of a run with what its child process has printed.
+#: The file in the directory of a run with what its child process has printed.
 _LOG_FILE: Final = "log"
 #: How often a job on the cluster is asked what it waits for (s).
 _LOOK_S: Final = 3.0
@@ -52,7 +52,7 @@ _CANCEL_S: Final = 30.0
 
 
 @dataclass(frozen=True)
-class Outcome:
+class RehearsalResult:
     """What became of a run.
 
     Attributes:
@@ -61,7 +61,7 @@ class Outcome:
     """
 
     failure: str | None
-    notes: Sequence[Notes]
+    notes: Sequence[RehearsalReport]
 
     def total(self, name: str) -> float:
         """The sum of `cpu_s` or `memory_bytes` over its processes."""
@@ -77,13 +77,14 @@ class Outcome:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Trials:
+class RehearsalRunner:
     """Tries versions of a job out, all from the same state and on the same input.
 
     Attributes:
         cluster, yarn: what the command line says.
-        savepoint, allowed, options, run_dir: see `Trial`.
-        shared: a folder that this machine and those of the cluster reach: the runs are jobs there.
+        savepoint, allowed, options, run_dir: see `RehearsalSpec`.
+        shared: a directory that this machine and those of the cluster reach: the runs are jobs
+            there.
             "": they are embedded.
     """
 
@@ -95,23 +96,23 @@ class Trials:
     run_dir: str = ""
     shared: str = ""
 
-    def run(self, version: Version, folder: Path) -> Outcome:
+    def run(self, version: Version, directory: Path) -> RehearsalResult:
         """Try a version out.
 
         Args:
-            folder: it is made, and gets a file of rows for each sink. Those of all runs lie in the
-                same folder.
+            directory: it is made, and gets a file of rows for each sink. Those of all runs lie in
+                the same directory.
 
         Raises:
             ProgramError: a function would have reached what is not allowed.
             FlowyarnError: the cluster does not run the job.
         """
-        folder = folder.absolute()
-        folder.mkdir(mode=0o700)
-        trial = Trial(
-            name=folder.name,
-            folder=str(folder),
-            ends_file=str(folder.parent / "ends.json"),
+        directory = directory.absolute()
+        directory.mkdir(mode=0o700)
+        trial = RehearsalSpec(
+            name=directory.name,
+            directory=str(directory),
+            ends_file=str(directory.parent / "ends.json"),
             savepoint=self.savepoint,
             allowed=self.allowed,
             options=self.options,
@@ -119,18 +120,21 @@ class Trials:
         )
         run = self._on_cluster if self.shared else self._in_child
         with _environment({REHEARSAL_VARIABLE: "1"}):
-            failure = run(version, trial, folder)
-        notes = _take_notes(folder)
+            failure = run(version, trial, directory)
+        notes = _take_notes(directory)
         _report_refusals(notes)
         if failure is None and not notes:
             failure = "the program has started no job"
-        return Outcome(failure, notes)
+        return RehearsalResult(failure, notes)
 
-    def _in_child(self, version: Version, trial: Trial, folder: Path) -> str | None:
+    def _in_child(self, version: Version, trial: RehearsalSpec, directory: Path) -> str | None:
         """Have a child process do as it is told; what it has printed if it fails."""
         # The seed makes sets have the same order in all runs.
-        variables = {TRIAL_VARIABLE: msgspec.json.encode(trial).decode(), "PYTHONHASHSEED": "0"}
-        log = folder / _LOG_FILE
+        variables = {
+            REHEARSAL_SPEC_VARIABLE: msgspec.json.encode(trial).decode(),
+            "PYTHONHASHSEED": "0",
+        }
+        log = directory / _LOG_FILE
         with _environment(variables), _output_into(log):
             if isinstance(version, Path):
                 child = [
@@ -146,22 +150,22 @@ class Trials:
                 code = launch(version, local, self.yarn, plan_only="text", allowed=self.allowed)
         return log.read_text(errors="replace").strip() if code else None
 
-    def _on_cluster(self, version: Version, trial: Trial, folder: Path) -> str | None:
+    def _on_cluster(self, version: Version, trial: RehearsalSpec, directory: Path) -> str | None:
         """Run the job on the cluster, and bring what it has written; its error if it fails."""
         with (
             tempfile.TemporaryDirectory(prefix="flowyarn-rehearse-") as temporary,
-            SharedFolder(join(self.shared, f"rehearsal-{random_id()[:12]}")) as shared,
+            SharedDirectory(join(self.shared, f"rehearsal-{random_id()[:12]}")) as shared,
         ):
             real, changed = Path(temporary, "real.zip"), Path(temporary, "changed.zip")
             if not isinstance(version, Path):
                 build_submission(version, self.cluster, self.yarn, real, self.allowed)
                 version = unpack(real.read_bytes(), Path(temporary, "program"))
-            trial = msgspec.structs.replace(trial, folder=shared.path, job_file=str(changed))
-            failure = self._in_child(version, trial, folder)
+            trial = msgspec.structs.replace(trial, directory=shared.path, job_file=str(changed))
+            failure = self._in_child(version, trial, directory)
             if failure is None:
                 failure = self._submit(trial.name, changed)
-                shared.bring(folder)
-                _join_rows(folder)
+                shared.bring(directory)
+                _join_rows(directory)
         return failure
 
     def _submit(self, name: str, job_file: Path) -> str | None:
@@ -179,7 +183,8 @@ class Trials:
         except JobFailedError as error:
             return str(error)
         except KeyboardInterrupt:
-            # The job's end is waited for, since its tasks write notes into the folder until then.
+            # The job's end is waited for, since its tasks write notes into the directory until
+            # then.
             with suppress(FlowyarnError, TimeoutError):
                 job.cancel().result(_CANCEL_S)
                 end.result(_CANCEL_S)
@@ -205,17 +210,17 @@ def _wait(job: RestJobClient, end: CompletableFuture[JobExecutionResult]) -> Non
             told = waiting
 
 
-def _take_notes(folder: Path) -> list[Notes]:
+def _take_notes(directory: Path) -> list[RehearsalReport]:
     """The notes of a run's subtasks, whose files are removed."""
     notes = []
-    for path in folder.glob(f"*{NOTES_SUFFIX}"):
+    for path in directory.glob(f"*{NOTES_SUFFIX}"):
         with suppress(msgspec.DecodeError):  # a subtask of a job that failed may have been killed
-            notes.append(msgspec.json.decode(path.read_bytes(), type=Notes))
+            notes.append(msgspec.json.decode(path.read_bytes(), type=RehearsalReport))
         path.unlink()
     return notes
 
 
-def _report_refusals(notes: Sequence[Notes]) -> None:
+def _report_refusals(notes: Sequence[RehearsalReport]) -> None:
     """Tell what functions were kept from, also where they have caught the error and gone on.
 
     Raises:
@@ -228,9 +233,9 @@ def _report_refusals(notes: Sequence[Notes]) -> None:
         raise ReadOnlyError(first, detail="\n".join(others) or None, hint=hint)
 
 
-def _join_rows(folder: Path) -> None:
+def _join_rows(directory: Path) -> None:
     """Add the rows of each sink's further subtasks to the file of its first."""
-    for part in sorted(folder.glob(f"*{ROWS_SUFFIX}.*")):
+    for part in sorted(directory.glob(f"*{ROWS_SUFFIX}.*")):
         with open(part, "rb") as rows, open(part.with_suffix(""), "ab") as file:
             shutil.copyfileobj(rows, file)
         part.unlink()

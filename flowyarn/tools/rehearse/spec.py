@@ -7,28 +7,28 @@ from typing import Final
 
 import msgspec
 
-from flowyarn.deployment.program.runner import TRIAL_VARIABLE
+from flowyarn.deployment.program.runner import REHEARSAL_SPEC_VARIABLE
 
 #: The suffix of the file with the rows of a sink. Further subtasks add their numbers behind it.
 ROWS_SUFFIX: Final = ".rows"
 
 
-class Trial(msgspec.Struct, frozen=True, kw_only=True):
+class RehearsalSpec(msgspec.Struct, frozen=True, kw_only=True):
     """One run of one version.
 
     Attributes:
         name: which one it is; that stands in the job's name.
-        folder: where its tasks write rows and notes; a path or URL.
+        directory: where its tasks write rows and notes; a path or URL.
         ends_file: says where the input ends. The first run writes it, for all.
         savepoint: what it begins with; "": it begins without state.
         allowed: the hosts and programs that its functions may reach.
         options: further ones of the job.
         job_file: where the job is written to, for a cluster; "": the child runs it.
-        run_dir: the run folder in which failed calls are kept; "": the user's own.
+        run_dir: the run directory in which failed calls are kept; "": the user's own.
     """
 
     name: str
-    folder: str
+    directory: str
     ends_file: str
     savepoint: str
     allowed: tuple[str, ...]
@@ -37,6 +37,6 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True):
     run_dir: str = ""
 
     @classmethod
-    def of_this_process(cls) -> Trial:
+    def of_this_process(cls) -> RehearsalSpec:
         """What this process was started for."""
-        return msgspec.json.decode(os.environ[TRIAL_VARIABLE], type=cls)
+        return msgspec.json.decode(os.environ[REHEARSAL_SPEC_VARIABLE], type=cls)

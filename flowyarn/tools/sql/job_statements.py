@@ -22,18 +22,18 @@ def show_jobs(cluster: RestClient) -> TableResult:
     return TableResult.of_texts(JOB_COLUMNS, rows)
 
 
-def stop_job(cluster: RestClient, node: StopJob, folder: str | None) -> TableResult:
+def stop_job(cluster: RestClient, node: StopJob, directory: str | None) -> TableResult:
     """End a job, with a savepoint if the statement says so.
 
     Args:
         cluster: that it runs on.
         node: the statement.
-        folder: for the savepoint; None: the job's own.
+        directory: for the savepoint; None: the job's own.
     """
     path = f"/jobs/{node.job_id}"
     if not node.with_savepoint:
         cluster.patch(f"{path}?mode=cancel")
         return TableResult()
-    body = {"targetDirectory": folder, "drain": node.with_drain}
+    body = {"targetDirectory": directory, "drain": node.with_drain}
     done = carry_out(cluster, f"{path}/stop", body, f"{path}/savepoints")
     return TableResult.of_texts(["savepoint path"], [[done["location"]]])

@@ -24,7 +24,7 @@ from flowyarn.system.error_text import describe
 from flowyarn.system.standard_streams import say
 from flowyarn.table import EnvironmentSettings, TableEnvironment, TableResult
 from flowyarn.table.functions.analytic import function_names
-from flowyarn.table.session.executor import Statements
+from flowyarn.table.session.executor import StatementExecutor
 from flowyarn.table.sql.nodes import Insert, Node, Query, Show, StatementSet, StopJob
 from flowyarn.table.sql.reader import RESERVED
 from flowyarn.table.sql.statements import parse_statements
@@ -63,7 +63,7 @@ class Shell:
         cluster: Callable[[], RestClient],
     ) -> None:
         self._environment = TableEnvironment.create(EnvironmentSettings.in_streaming_mode())
-        self._statements = Statements(self._environment)
+        self._statements = StatementExecutor(self._environment)
         self._is_embedded = is_embedded
         self._as_json = as_json
         self._verbose = verbose
@@ -111,16 +111,16 @@ class Shell:
         return show_jobs(self._cluster())
 
     def _stopped(self, node: StopJob) -> TableResult:
-        folder = self._environment.get_config().get_configuration().get(options.SAVEPOINT_DIR)
+        directory = self._environment.get_config().get_configuration().get(options.SAVEPOINT_DIR)
         if not self._is_embedded:
-            return stop_job(self._cluster(), node, folder)
+            return stop_job(self._cluster(), node, directory)
         found = [one for one in self._jobs if str(one.get_job_id()) == node.job_id]
         if not found:
             raise SqlError(f"no job {node.job_id!r} was started here", hint="SHOW JOBS")
         if not node.with_savepoint:
             found[0].cancel().result()
             return TableResult()
-        savepoint = found[0].stop_with_savepoint(node.with_drain, folder).result()
+        savepoint = found[0].stop_with_savepoint(node.with_drain, directory).result()
         return TableResult.of_texts(["savepoint path"], [[savepoint]])
 
     def _show(self, node: Node, result: TableResult) -> None:

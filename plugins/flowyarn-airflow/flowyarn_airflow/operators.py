@@ -1,4 +1,4 @@
-"""Operators: a program's job, and a folder of jobs."""
+"""Operators: a program's job, and a directory of jobs."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class FlowRunOperator(BaseOperator):
     """Runs a program, and waits for its job: `flow run [options] program [arguments]`.
 
     Args:
-        program: a .py or .sql file, a folder, a wheel; on the worker.
+        program: a .py or .sql file, a directory, a wheel; on the worker.
         arguments: the program's own.
         options: of `flow run`: the cluster, parallelism, requirements ...
         flow: the command, where it is not on the PATH.
@@ -109,34 +109,34 @@ class FlowRunOperator(BaseOperator):
 
 
 class FlowApplyOperator(BaseOperator):
-    """Has a cluster run the jobs of a folder: `flow apply [options] folder`.
+    """Has a cluster run the jobs of a directory: `flow apply [options] directory`.
 
     Args:
-        folder: with its jobs.yaml; on the worker.
+        directory: with its jobs.yaml; on the worker.
         options: of `flow apply`: the cluster, `--prune` ...
         flow, env: see FlowRunOperator.
     """
 
-    template_fields = ("folder", "options", "env")
+    template_fields = ("directory", "options", "env")
 
     def __init__(
         self,
         *,
-        folder: str,
+        directory: str,
         options: Sequence[str] = (),
         flow: str = "flow",
         env: Mapping[str, str] | None = None,
         **kwargs: Any,
     ) -> None:
         super().__init__(**kwargs)
-        self.folder = folder
+        self.directory = directory
         self.options = list(options)
         self.flow = flow
         self.env = dict(env or {})
 
     def execute(self, context: Any) -> str:
-        """Apply the folder; what the command says."""
-        command = [self.flow, "apply", *self.options, self.folder]
+        """Apply the directory; what the command says."""
+        command = [self.flow, "apply", *self.options, self.directory]
         output = call(command, self.env)
         self.log.info("%s", output)
         return output

@@ -14,7 +14,7 @@ from flowyarn.common.types import RowKind, row_maker
 from flowyarn.errors import OutputError
 from flowyarn.formats.parquet import ParquetBulkWriters
 from flowyarn.io.base import Sink, SinkWriter, SinkWriterContext
-from flowyarn.io.retry import START_PATIENCE_S
+from flowyarn.io.retry import START_RETRY_TIMEOUT_S
 from flowyarn.records.arrow import columns_from_rows
 from flowyarn.records.batch import RecordBatch
 from flowyarn.records.data_types import RowType
@@ -83,7 +83,7 @@ class _Writer(SinkWriter):
         self._batches: list[pa.RecordBatch] = []
         self._rows = 0
         # What is wrong with table or login shows at the start.
-        self._execute(f"DESCRIBE TABLE {quoted(sink.table)}", patience_s=START_PATIENCE_S)
+        self._execute(f"DESCRIBE TABLE {quoted(sink.table)}", retry_timeout_s=START_RETRY_TIMEOUT_S)
         context.call_later(sink.flush_interval_ms, self._flush_regularly)
 
     def _flush_regularly(self) -> None:
@@ -130,7 +130,7 @@ class _Writer(SinkWriter):
             ) as answer:
                 answer.read()
 
-        self._sink.server.patiently(execute, OutputError, **options)
+        self._sink.server.with_retry(execute, OutputError, **options)
 
 
 class _KeyedWriter(_Writer):

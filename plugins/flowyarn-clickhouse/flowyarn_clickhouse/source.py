@@ -152,7 +152,7 @@ class _PartitionReader(SplitReader[Partition]):
 
     def fetch(self) -> Block:
         """The next block; None of it comes twice."""
-        batch = self._source.server.patiently(self._next, InputError)
+        batch = self._source.server.with_retry(self._next, InputError)
         if batch is None:
             return Block(None, self._rows, finished=True)
         self._rows += batch.num_rows

@@ -5,7 +5,7 @@ from __future__ import annotations
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
 from flowyarn.records.data_types import DataTypes
-from flowyarn.table.connectors.base import Accepts, Connector, milliseconds, number
+from flowyarn.table.connectors.base import Connector, SinkChangelogMode, milliseconds, number
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn_clickhouse.server import ClickHouse
 from flowyarn_clickhouse.sink import ClickHouseSink
@@ -33,9 +33,9 @@ class ClickHouseTable(Connector):
         super().check(table)
         _server(table)
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         """The latest row of each key, if there is a key."""
-        return Accepts.UPSERTS if table.schema.primary_key else Accepts.INSERTS
+        return SinkChangelogMode.UPSERTS if table.schema.primary_key else SinkChangelogMode.INSERTS
 
     def read(
         self,

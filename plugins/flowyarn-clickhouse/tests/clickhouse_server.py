@@ -1,6 +1,6 @@
 """ClickHouse's engine behind the part of its HTTP interface that the connector uses.
 
-python clickhouse_server.py FOLDER PORT
+python clickhouse_server.py DIRECTORY PORT
 
 The real server is no Python package; chDB is its engine as one. So queries, types and tables are
 ClickHouse's, and what is around them is this file.

@@ -12,7 +12,7 @@ from pymongo.collection import Collection
 from pymongo.errors import BulkWriteError, ConnectionFailure, OperationFailure, PyMongoError
 
 from flowyarn.errors import ConfigurationError, FlowyarnError
-from flowyarn.io.retry import PATIENCE_S, OutageLog, growing_pauses, sleep
+from flowyarn.io.retry import RETRY_TIMEOUT_S, OutageLog, exponential_backoff, sleep
 
 T = TypeVar("T")
 
@@ -60,15 +60,18 @@ class MongoCollection:
         )
         return client[self.database][self.name]
 
-    def patiently(
-        self, action: Callable[[], T], kind: type[FlowyarnError], patience_s: float = PATIENCE_S
+    def with_retry(
+        self,
+        action: Callable[[], T],
+        kind: type[FlowyarnError],
+        retry_timeout_s: float = RETRY_TIMEOUT_S,
     ) -> T:
         """Do something again and again while the server is away.
 
         Raises:
-            kind: the server refuses it, or is away for `patience_s`.
+            kind: the server refuses it, or is away for `retry_timeout_s`.
         """
-        pauses = growing_pauses(patience_s)
+        pauses = exponential_backoff(retry_timeout_s)
         while True:
             try:
                 return action()

@@ -11,7 +11,7 @@ from pymongo import DeleteOne, UpdateOne
 from flowyarn.common import RowKind
 from flowyarn.errors import OutputError
 from flowyarn.io.base import Sink, SinkWriter, SinkWriterContext
-from flowyarn.io.retry import START_PATIENCE_S
+from flowyarn.io.retry import START_RETRY_TIMEOUT_S
 from flowyarn.records.batch import RecordBatch
 from flowyarn_mongodb.server import MongoCollection
 from flowyarn_mongodb.values import to_document
@@ -67,8 +67,8 @@ class _Writer(SinkWriter):
         self._documents = sink.collection.open()
         self._changes: dict[Any, UpdateOne | DeleteOne] = {}
         # What is wrong with the address or the login shows at the start.
-        sink.collection.patiently(
-            self._documents.estimated_document_count, OutputError, START_PATIENCE_S
+        sink.collection.with_retry(
+            self._documents.estimated_document_count, OutputError, START_RETRY_TIMEOUT_S
         )
         context.call_later(sink.flush_interval_ms, self._flush_regularly)
 
@@ -105,7 +105,7 @@ class _Writer(SinkWriter):
         """Write what waits; the server has it when this returns."""
         if self._changes:
             changes = list(self._changes.values())
-            self._sink.collection.patiently(
+            self._sink.collection.with_retry(
                 lambda: self._documents.bulk_write(changes, ordered=False), OutputError
             )
             self._changes = {}

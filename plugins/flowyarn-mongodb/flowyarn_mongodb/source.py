@@ -73,7 +73,7 @@ class MongoSource(Source):
     ) -> FixedSplitEnumerator:
         """A split for each range of ids."""
         return FixedSplitEnumerator(
-            context, lambda: self.collection.patiently(self._splits, InputError), restored
+            context, lambda: self.collection.with_retry(self._splits, InputError), restored
         )
 
     def _splits(self) -> list[IdRange]:
@@ -147,7 +147,7 @@ class _RangeReader(SplitReader[IdRange]):
 
     def fetch(self) -> Block:
         """The next documents; none of them comes twice."""
-        found = self._source.collection.patiently(self._next, InputError)
+        found = self._source.collection.with_retry(self._next, InputError)
         if not found:
             return Block(None, self._position, finished=True)
         self._position = (found[-1]["_id"],)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from flowyarn.common.watermark_strategy import WatermarkStrategy
 from flowyarn.datastream import DataStream, DataStreamSink, StreamExecutionEnvironment
-from flowyarn.table.connectors.base import Accepts, Connector, milliseconds, number
+from flowyarn.table.connectors.base import Connector, SinkChangelogMode, milliseconds, number
 from flowyarn.table.table_descriptor import TableDescriptor
 from flowyarn_mongodb.server import MongoCollection
 from flowyarn_mongodb.sink import MongoSink
@@ -31,9 +31,9 @@ class MongoTable(Connector):
         super().check(table)
         _collection(table)
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
         """The latest row of each key, if there is a key."""
-        return Accepts.UPSERTS if table.schema.primary_key else Accepts.INSERTS
+        return SinkChangelogMode.UPSERTS if table.schema.primary_key else SinkChangelogMode.INSERTS
 
     def read(
         self,

@@ -50,9 +50,9 @@ def server() -> Iterator[Server]:
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     # Not `tmp_path`: root's server runs as another user.
-    with tempfile.TemporaryDirectory(prefix="fy-mongodb-", dir="/tmp") as folder:
-        Path(folder).chmod(0o711)
-        environ = {**os.environ, "FLOW_SERVICES_DIR": folder, "FLOW_SERVICES_PORT": str(port)}
+    with tempfile.TemporaryDirectory(prefix="fy-mongodb-", dir="/tmp") as directory:
+        Path(directory).chmod(0o711)
+        environ = {**os.environ, "FLOW_SERVICES_DIR": directory, "FLOW_SERVICES_PORT": str(port)}
         started = subprocess.run([SERVICES, "start", "mongodb"], env=environ, timeout=900)
         if started.returncode == 3:
             pytest.skip("needs Java and Maven")

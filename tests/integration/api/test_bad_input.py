@@ -48,30 +48,30 @@ class Ended:
 
 
 class Commands:
-    """Runs commands in a folder of their own, and sees what they leave behind."""
+    """Runs commands in a directory of their own, and sees what they leave behind."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         for name in ("conf", "pids", "log", "tmp"):
-            (folder / name).mkdir(parents=True)
+            (directory / name).mkdir(parents=True)
         self.rpc_port, self.rest_port = free_port(), free_port()
-        (folder / "conf" / "flow-conf.yaml").write_text(
+        (directory / "conf" / "flow-conf.yaml").write_text(
             f"jobmanager.rpc.port: {self.rpc_port}\nrest.port: {self.rest_port}\n"
-            f"security.internal.secret-file: {folder}/secret\nslot.request.timeout: 1 s\n"
+            f"security.internal.secret-file: {directory}/secret\nslot.request.timeout: 1 s\n"
         )
         self.environ = {
             **os.environ,
-            "FLOW_CONF_DIR": str(folder / "conf"),
-            "FLOW_PID_DIR": str(folder / "pids"),
-            "FLOW_LOG_DIR": str(folder / "log"),
-            "TMPDIR": str(folder / "tmp"),
+            "FLOW_CONF_DIR": str(directory / "conf"),
+            "FLOW_PID_DIR": str(directory / "pids"),
+            "FLOW_LOG_DIR": str(directory / "log"),
+            "TMPDIR": str(directory / "tmp"),
         }
 
     def __call__(self, *command: str) -> Ended:
         run = uuid.uuid4().hex
         done = subprocess.run(
             command,
-            cwd=self.folder,
+            cwd=self.directory,
             env={**self.environ, MARK: run},
             capture_output=True,
             text=True,
@@ -79,15 +79,15 @@ class Commands:
             check=False,
         )
         assert processes_of(run) == []
-        assert list((self.folder / "tmp").iterdir()) == []
+        assert list((self.directory / "tmp").iterdir()) == []
         return Ended(done.returncode, done.stdout, done.stderr)
 
     def flow(self, *arguments: str) -> Ended:
         return self(*FLOW, *arguments)
 
     def write(self, name: str, text: str) -> str:
-        (self.folder / name).parent.mkdir(exist_ok=True)
-        (self.folder / name).write_text(text)
+        (self.directory / name).parent.mkdir(exist_ok=True)
+        (self.directory / name).write_text(text)
         return name
 
     def job(self, text: str, *options: str) -> Ended:
@@ -95,7 +95,7 @@ class Commands:
         return self.flow("run", *options, self.write("job.py", BEGIN + textwrap.dedent(text)))
 
     def script(self, name: str, *arguments: str) -> Ended:
-        environ = {**self.environ, "TMPDIR": str(self.folder)}
+        environ = {**self.environ, "TMPDIR": str(self.directory)}
         done = subprocess.run(
             [str(HOME / "scripts" / f"{name}.sh"), *arguments],
             env=environ,
@@ -147,7 +147,7 @@ def test_a_program_that_is_not_there(run: Commands) -> None:
     assert run.flow("run", "nope.py").told("Hint: ") == "error: there is no program nope.py"
 
 
-def test_a_folder_without_an_entry_and_a_wrong_one(run: Commands) -> None:
+def test_a_directory_without_an_entry_and_a_wrong_one(run: Commands) -> None:
     run.write("app/jobs.py", "def main(): pass\nclass Job: pass\n")
     run.flow("run", "app").told("does not say where it begins", "contains: jobs", "Hint: ")
     run.flow("run", "-c", "nope:main", "app").told("no module nope", "modules: jobs", "Hint: ")
@@ -205,7 +205,7 @@ def test_ports_in_use(cluster: Commands, run: Commands) -> None:
     assert f"the JobManager cannot listen on 127.0.0.1:{cluster.rpc_port}" in done.err
     assert "standalonesession did not start" in done.err
     assert "Traceback" not in done.err and "add_port" not in done.err  # grpc's own words
-    assert list((run.folder / "pids").iterdir()) == []
+    assert list((run.directory / "pids").iterdir()) == []
 
 
 def test_more_parallelism_than_slots(cluster: Commands) -> None:
@@ -232,7 +232,7 @@ def test_programs_without_a_job(run: Commands) -> None:
     run.write("wrong.py", "x = (\n")
     done = run.flow("run", "wrong.py")
     assert done.code == 1
-    assert done.err.startswith(f'  File "{run.folder}/wrong.py", line 1\n')
+    assert done.err.startswith(f'  File "{run.directory}/wrong.py", line 1\n')
     assert done.err.endswith("SyntaxError: '(' was never closed\n")
 
 
@@ -293,7 +293,7 @@ def test_a_record_that_is_not_of_its_declared_type(run: Commands, parallelism: s
     """
     done = run.job(text, "-t", "local", "-p", parallelism)
     done.told("operator 'Names'", "'n1' (str) is not of type Integer", "Hint: ")
-    assert not (run.folder / "out.txt").is_file()
+    assert not (run.directory / "out.txt").is_file()
 
 
 CSV = """
@@ -316,7 +316,7 @@ def test_a_corrupt_line_of_a_csv_file(run: Commands, parallelism: str) -> None:
     assert "Traceback" not in done.err
 
 
-@pytest.mark.parametrize("what", ["file.txt", "folder/"])
+@pytest.mark.parametrize("what", ["file.txt", "directory/"])
 def test_input_that_is_missing(run: Commands, what: str) -> None:
     done = run.job(f"env.read_text_file({what!r}).print()\nenv.execute()", "-t", "local")
     primary = done.told("Hint: ")
@@ -390,7 +390,7 @@ def check_raised(run: Commands, place: str, *options: str) -> None:
     primary = done.told(f'job.py", line {LINE}, in boom', "in operator ")
     assert done.err.startswith("Traceback (most recent call last):\n")
     assert primary.endswith(f": ValueError: boom in {place}")
-    out = run.folder / "out"
+    out = run.directory / "out"
     visible = [out] if out.is_file() else [f for f in out.glob("*") if f.name[0] != "."]
     # Whether a source function ends nobody knows: what came of it can be read as it is written.
     assert bool(visible) == (place == "source"), visible

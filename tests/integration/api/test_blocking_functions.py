@@ -38,12 +38,12 @@ def environment(parallelism: int) -> StreamExecutionEnvironment:
     return env
 
 
-def waits_for(folder: Path, names: list[str]) -> Callable[[Any], bool]:
+def waits_for(directory: Path, names: list[str]) -> Callable[[Any], bool]:
     """A function that returns whether all of these files came."""
 
     def call(value: Any) -> bool:
         deadline = time.monotonic() + DEADLINE_S
-        while not all((folder / name).exists() for name in names):
+        while not all((directory / name).exists() for name in names):
             if time.monotonic() > deadline:
                 return False
             time.sleep(0.005)
@@ -52,9 +52,9 @@ def waits_for(folder: Path, names: list[str]) -> Callable[[Any], bool]:
     return call
 
 
-def touches(folder: Path, name: str) -> Callable[[Any], Any]:
+def touches(directory: Path, name: str) -> Callable[[Any], Any]:
     def touch(value: Any) -> Any:
-        (folder / name).touch()
+        (directory / name).touch()
         return value
 
     return touch
@@ -91,8 +91,8 @@ def test_a_branch_gets_through_beside_one_of_the_same_source(
 class Apply(BroadcastProcessFunction):
     """Notes that a rule is there, once in each subtask."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
 
     def open(self, runtime_context: Any) -> None:
         self.subtask = runtime_context.get_index_of_this_subtask()
@@ -102,7 +102,7 @@ class Apply(BroadcastProcessFunction):
 
     def process_broadcast_element(self, value: Any, ctx: Any) -> None:
         ctx.get_broadcast_state(RULES).put(value[0], value[1])
-        (self.folder / f"rule{self.subtask}").touch()
+        (self.directory / f"rule{self.subtask}").touch()
 
 
 @pytest.mark.parametrize("parallelism", [1, 2])

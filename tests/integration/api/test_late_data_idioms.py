@@ -6,7 +6,7 @@ from collections import defaultdict
 from typing import Any
 
 import pytest
-from late_habits import LATE, RECORDS, STEPS, Habit
+from late_data_idioms import LATE, RECORDS, STEPS, Habit
 
 from flowyarn.common.watermark_strategy import TimestampAssigner, WatermarkStrategy
 from flowyarn.datastream import StreamExecutionEnvironment

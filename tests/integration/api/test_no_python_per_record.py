@@ -53,7 +53,7 @@ FEW, MANY = 50_000, 300_000
 CALLS_PER_RECORD_MAX = 0.02
 
 #: The time a batch may take, and the rows it may have: none is cut for being slow.
-LARGE_BATCHES = {"task.time-slice": "100 s", "task.sub-batch.rows": "100000"}
+LARGE_BATCHES = {"task.time-slice": "100 s", "task.batch.max-rows": "100000"}
 
 NAMES = ["id", "amount", "temperature"]
 TYPES = [Types.STRING(), Types.LONG(), Types.DOUBLE()]
@@ -68,8 +68,8 @@ def table(rows: int) -> pa.Table:
     return pa.table([ids.take(picked), amounts, pa.compute.divide(amounts, 10.0)], names=NAMES)
 
 
-def csv_source(folder: Path, rows: int) -> FileSource:
-    path = folder / f"{rows}.csv"
+def csv_source(directory: Path, rows: int) -> FileSource:
+    path = directory / f"{rows}.csv"
     pa.csv.write_csv(table(rows), path, pa.csv.WriteOptions(include_header=False))
     schema = CsvSchema.builder().add_string_column("id").add_number_column("amount", TYPES[1])
     schema.add_number_column("temperature", TYPES[2])
@@ -77,8 +77,8 @@ def csv_source(folder: Path, rows: int) -> FileSource:
     return FileSource.for_record_stream_format(readings, str(path)).build()
 
 
-def parquet_source(folder: Path, rows: int) -> FileSource:
-    path = folder / f"{rows}.parquet"
+def parquet_source(directory: Path, rows: int) -> FileSource:
+    path = directory / f"{rows}.parquet"
     pa.parquet.write_table(table(rows), path)
     parquet = ParquetColumnarRowInputFormat(Types.ROW_NAMED(NAMES, TYPES), batch_size=65_536)
     return FileSource.for_bulk_file_format(parquet, str(path)).build()

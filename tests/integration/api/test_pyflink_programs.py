@@ -48,9 +48,9 @@ def run(request: pytest.FixtureRequest) -> Iterator[Run]:
     return run
 
 
-def lines_below(folder: Path) -> list[str]:
+def lines_below(directory: Path) -> list[str]:
     """What the files of a sink have, sorted."""
-    files = [one for one in folder.rglob("*") if one.is_file()]
+    files = [one for one in directory.rglob("*") if one.is_file()]
     return sorted(line for file in files for line in file.read_text().splitlines())
 
 

@@ -33,15 +33,15 @@ COUNT = 20
 class Results(NamedTuple):
     """The files that say which results have come through."""
 
-    folder: Path
+    directory: Path
 
     def arrived(self, number: int) -> None:
-        (self.folder / str(number)).touch()
+        (self.directory / str(number)).touch()
 
     def wait_for(self, numbers: range) -> bool:
         """Wait until all of them have come; whether they did."""
         deadline = time.monotonic() + DEADLINE_S
-        while not all((self.folder / str(number)).exists() for number in numbers):
+        while not all((self.directory / str(number)).exists() for number in numbers):
             if time.monotonic() > deadline:
                 return False
             time.sleep(0.001)

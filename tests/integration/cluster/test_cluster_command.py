@@ -22,21 +22,21 @@ SSH = '#!/bin/sh\nprintf "%s\\n" "$*" >> "$0.said"\n'
 class Flow:
     """The command, with a configuration and a home of its own."""
 
-    def __init__(self, folder: Path) -> None:
-        (folder / "conf").mkdir()
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        (directory / "conf").mkdir()
+        self.directory = directory
         self.rest_port = free_port()
-        (folder / "conf" / "flow-conf.yaml").write_text(
+        (directory / "conf" / "flow-conf.yaml").write_text(
             f"rest.port: {self.rest_port}\njobmanager.rpc.port: {free_port()}\n"
-            f"security.internal.secret-file: {folder}/secret\n"
+            f"security.internal.secret-file: {directory}/secret\n"
         )
         kept = {key: value for key, value in os.environ.items() if not key.startswith("FLOW_")}
         self.environ = {
             **kept,
-            "FLOW_CONF_DIR": str(folder / "conf"),
-            "FLOW_RUN_DIR": str(folder / "run"),
-            "HOME": str(folder),
-            "PATH": f"{folder}:{os.environ['PATH']}",
+            "FLOW_CONF_DIR": str(directory / "conf"),
+            "FLOW_RUN_DIR": str(directory / "run"),
+            "HOME": str(directory),
+            "PATH": f"{directory}:{os.environ['PATH']}",
         }
 
     def __call__(self, *arguments: str, code: int = 0) -> str:
@@ -67,9 +67,9 @@ def test_a_cluster_comes_and_goes(flow: Flow) -> None:
     assert re.search(rf"^JobManager: process \d+, http://.*:{flow.rest_port}$", running, re.M)
     assert running.count("TaskManager") == 1
     assert "No running jobs" in flow("list")
-    logs = [path.suffix for path in (flow.folder / ".flowyarn" / "log").iterdir()]
+    logs = [path.suffix for path in (flow.directory / ".flowyarn" / "log").iterdir()]
     assert sorted(logs) == [".log", ".log", ".out", ".out"]
-    assert (flow.folder / ".flowyarn" / "jobs").is_dir()
+    assert (flow.directory / ".flowyarn" / "jobs").is_dir()
     port = f"rest.port={free_port()}"
     second = flow("cluster", "jobmanager", "start", "-D", port, code=1)
     assert "standalonesession did not start" in second and "cannot listen" in second
@@ -79,14 +79,14 @@ def test_a_cluster_comes_and_goes(flow: Flow) -> None:
 
 
 def test_other_hosts_are_reached_by_ssh(flow: Flow) -> None:
-    (flow.folder / "ssh").write_text(SSH)
-    (flow.folder / "ssh").chmod(0o700)
-    (flow.folder / "conf" / "masters").write_text("one:8082  # leads\n\ntwo\n")
-    (flow.folder / "conf" / "workers").write_text("three\nthree\n")
-    flow("cluster", "start", "-D", "a.b=1 2", "--configDir", str(flow.folder / "conf"))
-    said = (flow.folder / "ssh.said").read_text().splitlines()
+    (flow.directory / "ssh").write_text(SSH)
+    (flow.directory / "ssh").chmod(0o700)
+    (flow.directory / "conf" / "masters").write_text("one:8082  # leads\n\ntwo\n")
+    (flow.directory / "conf" / "workers").write_text("three\nthree\n")
+    flow("cluster", "start", "-D", "a.b=1 2", "--configDir", str(flow.directory / "conf"))
+    said = (flow.directory / "ssh.said").read_text().splitlines()
     assert [line.split()[1] for line in said] == ["one", "two", "three", "three"]
     start = "flowyarn.cli.main cluster jobmanager start -D"
     assert f"{start} jobmanager.rpc.address=one -D rest.port=8082 -D 'a.b=1 2'" in said[0]
-    assert all(f"FLOW_CONF_DIR={flow.folder}/conf" in line for line in said)
-    (flow.folder / "conf" / "masters").unlink()
+    assert all(f"FLOW_CONF_DIR={flow.directory}/conf" in line for line in said)
+    (flow.directory / "conf" / "masters").unlink()

@@ -39,30 +39,30 @@ env.execute("job")
 class Cluster:
     """Processes of one cluster; ends what it started."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.processes: list[subprocess.Popen[bytes]] = []
         self.options = {
             "jobmanager.rpc.port": "0",
             "rest.port": "0",
             "taskmanager.numberOfTaskSlots": "2",
-            "security.internal.secret-file": str(folder / "secret"),
+            "security.internal.secret-file": str(directory / "secret"),
             "heartbeat.interval": "100 ms",
             "heartbeat.timeout": "1 h",
         }
 
     def start(self, module: str, **options: str) -> subprocess.Popen[bytes]:
         """Start a process and wait until it says that it is ready, or has ended."""
-        ready = self.folder / f"ready{len(self.processes)}"
-        log = self.folder / f"{module}{len(self.processes)}.log"
+        ready = self.directory / f"ready{len(self.processes)}"
+        log = self.directory / f"{module}{len(self.processes)}.log"
         values = self.options | {key.replace("__", "."): value for key, value in options.items()}
         arguments = [part for key, value in values.items() for part in ("-D", f"{key}={value}")]
         environment = os.environ | {
-            "FLOW_PID_DIR": str(self.folder),
+            "FLOW_PID_DIR": str(self.directory),
             "FLOW_READY_FILE": str(ready),
             "FLOW_LOG_FILE": str(log),
         }
-        with (self.folder / f"{module}{len(self.processes)}.out").open("wb") as out:
+        with (self.directory / f"{module}{len(self.processes)}.out").open("wb") as out:
             process = subprocess.Popen(
                 [sys.executable, "-m", f"flowyarn_engine.entrypoint.{module}", *arguments],
                 env=environment,
@@ -75,7 +75,7 @@ class Cluster:
 
     def start_job_manager(self) -> subprocess.Popen[bytes]:
         process = self.start("job_manager")
-        [path] = self.folder.glob("flowyarn-*-standalone.json")
+        [path] = self.directory.glob("flowyarn-*-standalone.json")
         address = json.loads(path.read_text())
         assert address["pid"] == process.pid
         self.rest = address["rest"].replace("localhost", "127.0.0.1")
@@ -89,7 +89,7 @@ class Cluster:
         return process
 
     def output(self, process: subprocess.Popen[bytes]) -> str:
-        [path] = self.folder.glob(f"*{self.processes.index(process)}.out")
+        [path] = self.directory.glob(f"*{self.processes.index(process)}.out")
         return path.read_text()
 
     def get(self, path: str) -> Any:
@@ -106,12 +106,12 @@ class Cluster:
         self, work: str = "time.sleep(0.01)", parallelism: int = 2, wait: str = "RUNNING"
     ) -> str:
         """Submit a job, detached; gives its id once all its tasks run."""
-        program = self.folder / "program.py"
+        program = self.directory / "program.py"
         text = textwrap.dedent(PROGRAM).format(work=work, parallelism=parallelism)
         program.write_text(text)
         done = subprocess.run(
             [sys.executable, "-m", "flowyarn.cli.main", "run", "-d", str(program)],
-            env=os.environ | {"FLOW_PID_DIR": str(self.folder)},
+            env=os.environ | {"FLOW_PID_DIR": str(self.directory)},
             capture_output=True,
             text=True,
             timeout=DEADLINE_S,
@@ -172,7 +172,7 @@ def test_a_job_without_slots_waits_and_says_for_what(cluster: Cluster) -> None:
 
 
 def test_a_task_manager_that_does_not_know_the_secret_gets_nowhere(cluster: Cluster) -> None:
-    options = {"security__internal__secret-file": str(cluster.folder / "other")}
+    options = {"security__internal__secret-file": str(cluster.directory / "other")}
     stranger = cluster.start("task_manager", **options)
     assert stranger.wait(DEADLINE_S) == 1
     assert "does not know this cluster's secret" in cluster.output(stranger)
@@ -185,7 +185,7 @@ def test_a_restarted_job_manager_gets_its_task_managers_back(cluster: Cluster) -
     cluster.run()
     first.kill()
     first.wait()
-    for path in cluster.folder.glob("flowyarn-*-standalone.json"):
+    for path in cluster.directory.glob("flowyarn-*-standalone.json"):
         path.unlink()
     cluster.start_job_manager()
     await_condition(lambda: len(cluster.get("/taskmanagers")["taskmanagers"]) == 1)
@@ -206,4 +206,4 @@ def test_the_job_manager_is_light_and_ends_in_order(cluster: Cluster) -> None:
     assert job_manager.wait(DEADLINE_S) == 0
     assert manager.wait(DEADLINE_S) == 0, "its JobManager tells it to go"
     assert not any(slot.is_running() for slot in slots)
-    assert not list(cluster.folder.glob("flowyarn-*-standalone.json"))
+    assert not list(cluster.directory.glob("flowyarn-*-standalone.json"))

@@ -196,7 +196,7 @@ def flat(element: Any) -> list[Any]:
     keys = element.keys or [None] * len(element)
     result: list[Any] = []
     for at, record in enumerate(zip(element.rows(), stamps, keys, strict=True)):
-        result += [Watermark(stamp) for offset, stamp in element.marks if offset == at]
+        result += [Watermark(stamp) for offset, stamp in element.watermarks if offset == at]
         result.append(record)
     return result
 
@@ -575,7 +575,7 @@ def test_long_work_directories_are_no_problem(planes: Planes, tmp_path: Path) ->
     deep = tmp_path / ("d" * 120)
     deep.mkdir()
     address, _ = planes.fork("p", lambda one: emit_all(one, repeat_rows(1)), work_dir=str(deep))
-    # In the slot's own folder, so that nothing is left elsewhere when it is killed.
+    # In the slot's own directory, so that nothing is left elsewhere when it is killed.
     assert Path(address.unix_path).parent == deep and Path(address.unix_path).is_socket()
     plane = planes.here("c", work_dir=str(deep))
     (producer,) = {one for one in deep.iterdir() if str(one) != plane.address.unix_path}

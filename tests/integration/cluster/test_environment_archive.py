@@ -35,17 +35,17 @@ print(json.dumps({
 
 
 class Shipping:
-    """Environments of this test run, on a file system that is a folder."""
+    """Environments of this test run, on a file system that is a directory."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.said: list[str] = []
 
     def ship(self) -> ShippedEnvironment:
         self.said.clear()
         return ship_environment(
             fsspec.filesystem("file"),
-            f"file://{self.folder}/cluster",
+            f"file://{self.directory}/cluster",
             Configuration({}),
             self.said.append,
         )
@@ -60,14 +60,14 @@ class Shipping:
 @pytest.fixture(scope="module")
 def shipping(tmp_path_factory: pytest.TempPathFactory) -> Any:
     with pytest.MonkeyPatch.context() as patch:
-        folder = tmp_path_factory.mktemp("shipping")
-        patch.setenv("XDG_CACHE_HOME", str(folder / "cache"))
-        yield Shipping(folder)
+        directory = tmp_path_factory.mktemp("shipping")
+        patch.setenv("XDG_CACHE_HOME", str(directory / "cache"))
+        yield Shipping(directory)
 
 
 @pytest.fixture(scope="module")
 def container(shipping: Shipping) -> Path:
-    container = shipping.folder / "container"
+    container = shipping.directory / "container"
     shipping.unpack(shipping.ship(), container)
     return container
 
@@ -81,7 +81,7 @@ def run(container: Path, code: str, **variables: str) -> Any:
     return json.loads(done.stdout.splitlines()[-1])
 
 
-def test_it_runs_from_any_folder_and_uses_nothing_of_this_machines(container: Path) -> None:
+def test_it_runs_from_any_directory_and_uses_nothing_of_this_machines(container: Path) -> None:
     seen = run(container, LOOK)
     assert seen["executable"] == f"{container}/env/bin/python"
     assert seen["prefix"] == f"{container}/env"
@@ -128,7 +128,7 @@ def test_the_second_time_nothing_is_packed(shipping: Shipping, container: Path) 
 @pytest.mark.skipif(not Path("/usr/bin/python3.11").exists(), reason="needs /usr/bin/python3.11")
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11 in .venv")
 def test_a_virtual_environment_of_the_systems_python(shipping: Shipping, tmp_path: Path) -> None:
-    """Debian's: other folders for packages, no shared libpython, no search path of its own."""
+    """Debian's: other directories for packages, no shared libpython, no search path of its own."""
     made = tmp_path / "made"
     subprocess.run(["/usr/bin/python3.11", "-m", "venv", "--without-pip", made], check=True)
     (site,) = made.glob("lib/python3*/site-packages")

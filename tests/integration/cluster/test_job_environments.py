@@ -29,11 +29,11 @@ with env.from_collection([1]).map(see).execute_and_collect() as found:
 """
 
 
-def wheel(folder: Path, name: str, version: str, text: str) -> Path:
+def wheel(directory: Path, name: str, version: str, text: str) -> Path:
     """A wheel with one module."""
-    folder.mkdir(exist_ok=True)
+    directory.mkdir(exist_ok=True)
     info = f"{name}-{version}.dist-info"
-    path = folder / f"{name}-{version}-py3-none-any.whl"
+    path = directory / f"{name}-{version}-py3-none-any.whl"
     with zipfile.ZipFile(path, "w") as archive:
         archive.writestr(f"{name}.py", text)
         archive.writestr(
@@ -52,23 +52,23 @@ def cluster(start_cluster_of_module: Any) -> Any:
 
 
 class Flow:
-    """`flow run` in a folder of its own."""
+    """`flow run` in a directory of its own."""
 
-    def __init__(self, cluster: Any, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, cluster: Any, directory: Path) -> None:
+        self.directory = directory
         self.environ = {
             **os.environ,
-            "FLOW_CONF_DIR": str(cluster.folder / "conf"),
-            "XDG_CACHE_HOME": str(folder / "cache"),
+            "FLOW_CONF_DIR": str(cluster.directory / "conf"),
+            "XDG_CACHE_HOME": str(directory / "cache"),
         }
 
     def start(self, body: str, *arguments: str, imports: str = "") -> subprocess.Popen[str]:
-        program = self.folder / f"job{len(list(self.folder.glob('job*')))}.py"
+        program = self.directory / f"job{len(list(self.directory.glob('job*')))}.py"
         program.write_text(JOB.format(body=body, imports=imports))
         return subprocess.Popen(
             [*FLOW, "run", "-t", "remote", *arguments, str(program)],
             env=self.environ,
-            cwd=self.folder,
+            cwd=self.directory,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
@@ -95,11 +95,11 @@ def found(ended: tuple[int, str, str]) -> str:
 def test_conflicting_requirements_run_side_by_side(flow: Flow) -> None:
     jobs = []
     for version in ("1.0", "2.0"):
-        packages = flow.folder / f"packages-{version}"
+        packages = flow.directory / f"packages-{version}"
         wheel(packages, "clash", version, f"VERSION = {version!r}")
         # What the engine speaks with is not a job's to change.
         wheel(packages, "cloudpickle", "2.2", "raise RuntimeError('of the job')")
-        requirements = flow.folder / f"requirements-{version}.txt"
+        requirements = flow.directory / f"requirements-{version}.txt"
         requirements.write_text("clash\ncloudpickle\n")
         body = "import clash, time; time.sleep(2); return clash.VERSION, MAIN"
         named = f"{requirements}#{packages}"
@@ -117,20 +117,20 @@ def test_modules_travel_from_wherever_the_program_found_them(flow: Flow) -> None
         "beside.py": "PORT = 1",
         "late.py": "VALUE = 'late'",
     }.items():
-        (flow.folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (flow.folder / name).write_text(text)
-    imports = f"sys.path.append({str(flow.folder / 'lib')!r}); from helper.lookup import server"
+        (flow.directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (flow.directory / name).write_text(text)
+    imports = f"sys.path.append({str(flow.directory / 'lib')!r}); from helper.lookup import server"
     imports += "; import beside"
     body = "import late; return server(), late.VALUE, 'python-files' in late.__file__"
     assert found(flow.run(body, imports=imports)) == "('b:1', 'late', True)"
 
 
 def test_an_archive_may_hold_the_interpreter(flow: Flow) -> None:
-    made = flow.folder / "made"
+    made = flow.directory / "made"
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", made], check=True)
     (site,) = made.glob("lib/python3*/site-packages")
     (site / "only_there.py").write_text("VALUE = 42")
-    with tarfile.open(flow.folder / "made.tar.gz", "w:gz") as archive:
+    with tarfile.open(flow.directory / "made.tar.gz", "w:gz") as archive:
         archive.add(made, ".")
     body = "import only_there, numpy; return only_there.VALUE, sys.prefix.split('/')[-1]"
     named = ("-pyarch", "made.tar.gz#venv", "-pyexec", "venv/bin/python")
@@ -141,11 +141,11 @@ def test_an_archive_may_hold_the_interpreter(flow: Flow) -> None:
 
 
 def test_archives_of_several_kinds(flow: Flow) -> None:
-    with zipfile.ZipFile(flow.folder / "a.zip", "w") as archive:
+    with zipfile.ZipFile(flow.directory / "a.zip", "w") as archive:
         archive.writestr("words.txt", "words")
     body = "return open('data/words.txt').read(), open('a.zip/words.txt').read()"
     assert found(flow.run(body, "-pyarch", "a.zip#data,a.zip")) == "('words', 'words')"
-    (flow.folder / "b.zip").write_text("no zip")
+    (flow.directory / "b.zip").write_text("no zip")
     code, _, err = flow.run(body, "-pyarch", "b.zip")
     assert code == 1
     assert "the archive b.zip cannot be unpacked" in err
@@ -161,9 +161,9 @@ def test_an_interpreter_of_the_nodes_without_any_packages(flow: Flow) -> None:
 
 
 def test_no_environment_is_left(flow: Flow) -> None:
-    with zipfile.ZipFile(flow.folder / "a.zip", "w") as archive:
+    with zipfile.ZipFile(flow.directory / "a.zip", "w") as archive:
         archive.writestr("words.txt", "words")
     body = "return os.path.realpath('data')"
-    folder = Path(found(flow.run(body, "-pyarch", "a.zip#data")))
-    assert folder.parts[-1] == "data"
-    await_condition(lambda: not folder.exists())
+    directory = Path(found(flow.run(body, "-pyarch", "a.zip#data")))
+    assert directory.parts[-1] == "data"
+    await_condition(lambda: not directory.exists())

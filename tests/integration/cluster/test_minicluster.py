@@ -41,7 +41,7 @@ def zygote() -> None:
 def nothing_left_behind(
     zygote: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[None]:
-    """No process, thread, descriptor or temporary folder outlives a job."""
+    """No process, thread, descriptor or temporary directory outlives a job."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     me = psutil.Process()
     # What asyncio and the zygote's machinery open once and keep is opened before counting.
@@ -269,8 +269,8 @@ def test_a_killed_program_takes_its_processes_with_it() -> None:
         env.from_collection([1, 2]).map(lambda n: print("runs") or time.sleep(3600)).print()
         env.execute()
     """
-    folder = scratch_directory()
-    environ = {**os.environ, "TMPDIR": str(folder)}
+    directory = scratch_directory()
+    environ = {**os.environ, "TMPDIR": str(directory)}
     with subprocess.Popen(
         [sys.executable, "-c", textwrap.dedent(program)],
         stdout=subprocess.PIPE,
@@ -284,8 +284,8 @@ def test_a_killed_program_takes_its_processes_with_it() -> None:
         family = program_process.children(recursive=True)
         process.kill()
     await_condition(lambda: not any(map(is_alive, family)))
-    await_condition(lambda: not any(folder.iterdir()))
-    folder.rmdir()
+    await_condition(lambda: not any(directory.iterdir()))
+    directory.rmdir()
 
 
 def test_a_job_from_another_thread_does_not_need_the_main_thread() -> None:

@@ -63,7 +63,7 @@ def test_a_killed_task_manager_is_noticed_and_takes_its_slots_along(cluster: Any
     await_condition(lambda: client.get_job_status().result() is JobStatus.FAILED)
     cluster.task_manager.wait(DEADLINE_S)
     await_condition(lambda: all(map(has_exited, family)))
-    await_condition(lambda: not list(cluster.folder.glob("flowyarn-[!b]*")))
+    await_condition(lambda: not list(cluster.directory.glob("flowyarn-[!b]*")))
     cluster.start_task_manager()
     test_a_job_runs_and_its_output_is_tagged(cluster)
 
@@ -76,7 +76,7 @@ def test_sigterm_ends_a_task_manager_in_order(cluster: Any) -> None:
     assert psutil.wait_procs(family, DEADLINE_S)[1] == []
     with pytest.raises(FlowyarnError, match="was lost"):
         client.get_job_execution_result().result(DEADLINE_S)
-    assert not list(cluster.folder.glob("flowyarn-[!b]*"))
+    assert not list(cluster.directory.glob("flowyarn-[!b]*"))
 
 
 def test_it_comes_back_to_a_job_manager_that_was_restarted(cluster: Any) -> None:

@@ -146,17 +146,17 @@ def test_an_interpreter_of_another_version_is_refused_with_both_named(
     asyncio.run(main())
 
 
-def test_slots_and_folders_do_not_outlive_it(tmp_path: Path) -> None:
-    folder = tmp_path / "work"
-    folder.mkdir()
+def test_slots_and_directories_do_not_outlive_it(tmp_path: Path) -> None:
+    directory = tmp_path / "work"
+    directory.mkdir()
 
     async def test(zygote: ZygoteClient) -> None:
-        zygote.remove_at_end(folder)
+        zygote.remove_at_end(directory)
         child = await Child().fork(zygote)
         await zygote.close()
         assert os.WTERMSIG(await child.exit) == signal.SIGKILL
         assert not psutil.pid_exists(child.pid)
-        assert not folder.exists()
+        assert not directory.exists()
         child.control.close()
         with pytest.raises(ClusterError, match="is gone"):
             await zygote.fork(SLOT, [], lambda _: None)

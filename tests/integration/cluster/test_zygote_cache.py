@@ -88,14 +88,14 @@ def test_a_job_finds_the_program_as_it_is_now(
 
     monkeypatch.syspath_prepend(tmp_path)
     for value, zone in ("one", "UTC"), ("two and more", "XYZ"):
-        folder = tmp_path / value
-        folder.mkdir()
+        directory = tmp_path / value
+        directory.mkdir()
         (tmp_path / "flow_changing.py").write_text(f"VALUE = {value!r}")
         importlib.invalidate_caches()
         monkeypatch.setenv("FLOW_TEST", value)
         monkeypatch.setenv("TZ", zone)
-        monkeypatch.chdir(folder)
-        assert run(see) == (value, value, str(folder), zone)
+        monkeypatch.chdir(directory)
+        assert run(see) == (value, value, str(directory), zone)
 
 
 def test_what_only_a_new_process_can_have_is_had() -> None:

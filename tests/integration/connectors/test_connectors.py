@@ -49,10 +49,10 @@ def collected(stream):
         return list(records)
 
 
-def visible(folder):
+def visible(directory):
     return [
         path
-        for path in sorted(folder.rglob("*"))
+        for path in sorted(directory.rglob("*"))
         if path.is_file() and not path.name.startswith(".")
     ]
 
@@ -173,59 +173,59 @@ def test_a_missing_file_and_a_corrupt_line_are_named(env, tmp_path):
     assert "b,two" in str(failed.value)
 
 
-def test_a_watched_folder(env, tmp_path):
-    folder = tmp_path / "in"
-    folder.mkdir()
-    (folder / "a").write_text("one\n")
-    builder = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(folder))
+def test_a_watched_directory(env, tmp_path):
+    directory = tmp_path / "in"
+    directory.mkdir()
+    (directory / "a").write_text("one\n")
+    builder = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(directory))
     source = builder.monitor_continuously(Duration.of_millis(20)).build()
     stream = env.from_source(source, WatermarkStrategy.no_watermarks(), "files")
     with stream.execute_and_collect() as records:
         assert next(records) == "one"
         (tmp_path / "b").write_text("two\nthree")
-        (tmp_path / "b").rename(folder / "b")
+        (tmp_path / "b").rename(directory / "b")
         assert [next(records), next(records)] == ["two", "three"]
 
 
-def to_text(stream, folder):
-    stream.write_as_text(str(folder / "out"))
+def to_text(stream, directory):
+    stream.write_as_text(str(directory / "out"))
 
 
-def to_part_files(stream, folder):
+def to_part_files(stream, directory):
     policy = RollingPolicy.default_rolling_policy(1 << 20, 200, 200)
-    builder = FileSink.for_row_format(str(folder), Encoder.simple_string_encoder())
+    builder = FileSink.for_row_format(str(directory), Encoder.simple_string_encoder())
     stream.sink_to(builder.with_rolling_policy(policy).build())
 
 
-def to_parquet(stream, folder):
+def to_parquet(stream, directory):
     kind = Types.ROW_NAMED(["line"], [Types.STRING()])
-    builder = FileSink.for_bulk_format(str(folder), ParquetBulkWriters.for_row_type(kind))
+    builder = FileSink.for_bulk_format(str(directory), ParquetBulkWriters.for_row_type(kind))
     stream.map(lambda line: (line,), output_type=kind).sink_to(builder.build())
 
 
-def lines_in(folder):
-    files = [path for path in visible(folder) if path.stat().st_size]
+def lines_in(directory):
+    files = [path for path in visible(directory) if path.stat().st_size]
     parquet = [path for path in files if path.read_bytes()[:4] == b"PAR1"]
     texts = [path.read_text() for path in files if path not in parquet]
     rows = [line for path in parquet for line in pq.read_table(path)["line"].to_pylist()]
     return sorted([*"".join(texts).splitlines(), *rows])
 
 
-def watch(env, folder):
-    """The lines of the files that `drop` puts into a folder, without an end."""
-    folder.mkdir()
-    builder = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(folder))
+def watch(env, directory):
+    """The lines of the files that `drop` puts into a directory, without an end."""
+    directory.mkdir()
+    builder = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(directory))
     source = builder.monitor_continuously(Duration.of_millis(20)).build()
     return env.from_source(source, WatermarkStrategy.no_watermarks(), "lines")
 
 
-def drop(folder, line):
-    (folder.parent / line).write_text(f"{line}\n")
-    (folder.parent / line).rename(folder / line)
+def drop(directory, line):
+    (directory.parent / line).write_text(f"{line}\n")
+    (directory.parent / line).rename(directory / line)
 
 
-def hidden(folder):
-    return [path for path in folder.rglob(".*") if path.is_file() and path.stat().st_size]
+def hidden(directory):
+    return [path for path in directory.rglob(".*") if path.is_file() and path.stat().st_size]
 
 
 @pytest.mark.parametrize("write", [to_text, to_part_files, to_parquet])

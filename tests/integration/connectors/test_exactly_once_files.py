@@ -1,4 +1,6 @@
-"""Folders that are watched, files that are compacted, files and then a topic: each record once."""
+"""Directories that are watched, files that are compacted, files and then a topic: each record
+once.
+"""
 
 from __future__ import annotations
 
@@ -48,8 +50,8 @@ def restarting(env: StreamExecutionEnvironment) -> StreamExecutionEnvironment:
     return env
 
 
-def compacted(folder: Path) -> FileSink:
-    builder = FileSink.for_row_format(str(folder), Encoder.simple_string_encoder())
+def compacted(directory: Path) -> FileSink:
+    builder = FileSink.for_row_format(str(directory), Encoder.simple_string_encoder())
     builder.with_bucket_assigner(BucketAssigner.base_path_bucket_assigner())
     builder.with_rolling_policy(RollingPolicy.on_checkpoint_rolling_policy())
     strategy = FileCompactStrategy.builder().enable_compaction_on_checkpoint(3).build()
@@ -63,16 +65,16 @@ def forked_by(process: Any) -> list[psutil.Process]:
 
 
 class Reader(threading.Thread):
-    """Lists a folder again and again, and reads what can be seen there."""
+    """Lists a directory again and again, and reads what can be seen there."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         super().__init__(daemon=True)
-        self.folder = folder
+        self.directory = directory
         self.twice: list[str] = []
         self.stopped = threading.Event()
 
     def lines(self) -> list[str]:
-        files = self.folder.glob("[!.]*") if self.folder.exists() else []
+        files = self.directory.glob("[!.]*") if self.directory.exists() else []
         return [line for path in files for line in path.read_text().splitlines()]
 
     def has(self, count: int) -> bool:
@@ -88,7 +90,7 @@ class Reader(threading.Thread):
         self.join()
 
 
-def test_a_watched_folder_into_compacted_files(
+def test_a_watched_directory_into_compacted_files(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     cluster = start_cluster(task_managers=2, slots=1)
@@ -137,8 +139,8 @@ class Window(ProcessWindowFunction):  # type: ignore[type-arg]
         yield f"{context.window().start}: {len(list(elements))}"
 
 
-def hybrid(env: StreamExecutionEnvironment, folder: Path, topic: KafkaSource) -> DataStream:
-    files = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(folder))
+def hybrid(env: StreamExecutionEnvironment, directory: Path, topic: KafkaSource) -> DataStream:
+    files = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(directory))
     source = HybridSource.builder(files.build()).add_source(topic).build()
     times = WatermarkStrategy.for_monotonous_timestamps()
     times = times.with_timestamp_assigner(lambda value, _: int(value))

@@ -42,7 +42,7 @@ READINGS = [
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     made = tmp_path_factory.mktemp("data")
     lines = [f"{id},{n},{x!r}\n" for id, n, x in READINGS]
     texts = made / "texts"
@@ -64,50 +64,50 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 # ------------------------------------------------------------------- sources
 
 
-def text_folder(env: Env, folder: Path) -> DataStream:
-    return env.read_text_file(str(folder / "texts")).map(lambda line: line.split(",")[0])
+def text_directory(env: Env, directory: Path) -> DataStream:
+    return env.read_text_file(str(directory / "texts")).map(lambda line: line.split(",")[0])
 
 
-def csv(env: Env, folder: Path) -> DataStream:
+def csv(env: Env, directory: Path) -> DataStream:
     schema = CsvSchema.builder().add_string_column("id").add_number_column("n", Types.LONG())
     schema = schema.add_number_column("x", Types.DOUBLE())
     form = CsvReaderFormat.for_schema(schema.build())
-    source = FileSource.for_record_stream_format(form, str(folder / "readings.csv")).build()
+    source = FileSource.for_record_stream_format(form, str(directory / "readings.csv")).build()
     return env.from_source(source, WatermarkStrategy.no_watermarks(), "csv")
 
 
-def parquet(env: Env, folder: Path) -> DataStream:
+def parquet(env: Env, directory: Path) -> DataStream:
     form = ParquetColumnarRowInputFormat(ROW)
-    source = FileSource.for_bulk_file_format(form, str(folder / "readings.parquet")).build()
+    source = FileSource.for_bulk_file_format(form, str(directory / "readings.parquet")).build()
     return env.from_source(source, WatermarkStrategy.no_watermarks(), "parquet")
 
 
-def csv_summed(env: Env, folder: Path) -> DataStream:
-    return csv(env, folder).set_parallelism(1).key_by("id").sum("n")
+def csv_summed(env: Env, directory: Path) -> DataStream:
+    return csv(env, directory).set_parallelism(1).key_by("id").sum("n")
 
 
-def csv_smallest_record(env: Env, folder: Path) -> DataStream:
-    return csv(env, folder).set_parallelism(1).key_by("id").min_by("x")
+def csv_smallest_record(env: Env, directory: Path) -> DataStream:
+    return csv(env, directory).set_parallelism(1).key_by("id").min_by("x")
 
 
-def parquet_largest(env: Env, folder: Path) -> DataStream:
-    return parquet(env, folder).set_parallelism(1).key_by("id").max("x")
+def parquet_largest(env: Env, directory: Path) -> DataStream:
+    return parquet(env, directory).set_parallelism(1).key_by("id").max("x")
 
 
-def parquet_in_batch_mode(env: Env, folder: Path) -> DataStream:
+def parquet_in_batch_mode(env: Env, directory: Path) -> DataStream:
     env.set_runtime_mode(RuntimeExecutionMode.BATCH)
-    return parquet(env, folder).map(lambda r: (r["id"], r["n"]), PAIR).key_by(0).sum(1)
+    return parquet(env, directory).map(lambda r: (r["id"], r["n"]), PAIR).key_by(0).sum(1)
 
 
-def parquet_by_two_fields(env: Env, folder: Path) -> DataStream:
-    keyed = parquet(env, folder).set_parallelism(1).key_by("id", "n")
+def parquet_by_two_fields(env: Env, directory: Path) -> DataStream:
+    keyed = parquet(env, directory).set_parallelism(1).key_by("id", "n")
     return keyed.aggregate([("count", None), ("max", "x"), ("sum", "x")])
 
 
 PAIR = Types.TUPLE([Types.STRING(), Types.LONG()])
 
 
-def numbers(env: Env, folder: Path) -> DataStream:
+def numbers(env: Env, directory: Path) -> DataStream:
     source = NumberSequenceSource(-50, 5000)
     return env.from_source(source, WatermarkStrategy.no_watermarks(), "numbers")
 
@@ -146,26 +146,26 @@ class Everything(ParallelSourceFunction):
     def cancel(self) -> None: ...
 
 
-def own_sources(env: Env, folder: Path) -> DataStream:
+def own_sources(env: Env, directory: Path) -> DataStream:
     one = env.add_source(Counting()).map(lambda n: n + 1)
     two = env.add_source(Share(), type_info=PAIR).map(lambda pair: pair[1])
     three = env.add_source(Everything()).set_parallelism(1).map(len)
     return one.union(two, three)
 
 
-SOURCES = [text_folder, csv, parquet, numbers, own_sources, parquet_in_batch_mode]
+SOURCES = [text_directory, csv, parquet, numbers, own_sources, parquet_in_batch_mode]
 IN_ORDER = [csv_summed, csv_smallest_record, parquet_largest, parquet_by_two_fields]
 
 
 @pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.__name__)
-def test_sources(source: Any, folder: Path, everywhere: Any) -> None:
-    everywhere.check(lambda env: source(env, folder))
+def test_sources(source: Any, directory: Path, everywhere: Any) -> None:
+    everywhere.check(lambda env: source(env, directory))
 
 
 @pytest.mark.parametrize("source", IN_ORDER, ids=lambda source: source.__name__)
-def test_aggregates_of_files(source: Any, folder: Path, everywhere: Any) -> None:
+def test_aggregates_of_files(source: Any, directory: Path, everywhere: Any) -> None:
     fields = 2 if source is parquet_by_two_fields else 1
-    everywhere.check(lambda env: source(env, folder), key=lambda record: tuple(record)[:fields])
+    everywhere.check(lambda env: source(env, directory), key=lambda record: tuple(record)[:fields])
 
 
 # ------------------------------------------------------------------- sinks
@@ -227,11 +227,11 @@ def _lines(path: Path) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("sink", [as_text, as_csv, as_rows, as_parquet, as_own])
-def test_sinks(sink: Any, folder: Path, everywhere: Any, tmp_path: Path) -> None:
+def test_sinks(sink: Any, directory: Path, everywhere: Any, tmp_path: Path) -> None:
     outputs = []
     for number, env in enumerate(everywhere.environments()):
         path = tmp_path / str(number)
-        sink(parquet(env, folder).filter(lambda row: row["n"] > 0), str(path))
+        sink(parquet(env, directory).filter(lambda row: row["n"] > 0), str(path))
         env.execute(sink.__name__)
         outputs.append(written(path))
     assert len(outputs[0]) == sum(n > 0 for _, n, _ in READINGS)

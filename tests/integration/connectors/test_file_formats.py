@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 @pytest.fixture(params=["disk", "s3"])
-def folder_url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
+def directory_url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     if request.param == "disk":
         return str(tmp_path)
     return f"{request.getfixturevalue('bucket')}/{tmp_path.name}"
@@ -33,11 +33,11 @@ def test_files_in_an_object_store_become_one(bucket: str) -> None:
 
 def test_what_others_write_to_an_object_store_is_seen(bucket: str) -> None:
     """Tasks write, and the coordinator looks: nobody may rely on what he has seen before."""
-    folder = f"{bucket}/shared"
-    other, inside = fsspec.core.url_to_fs(folder, skip_instance_cache=True)
+    directory = f"{bucket}/shared"
+    other, inside = fsspec.core.url_to_fs(directory, skip_instance_cache=True)
     other.pipe(f"{inside}/a", b"1")
-    assert fs.names(folder) == ["a"]
+    assert fs.names(directory) == ["a"]
     other.pipe(f"{inside}/b", b"22")
-    assert fs.exists(f"{folder}/b")
-    assert fs.names(folder) == ["a", "b"]
-    assert [info.size for info in fs.list_files(folder)] == [1, 2]
+    assert fs.exists(f"{directory}/b")
+    assert fs.names(directory) == ["a", "b"]
+    assert [info.size for info in fs.list_files(directory)] == [1, 2]

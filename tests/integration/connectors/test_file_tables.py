@@ -30,7 +30,7 @@ def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
 
 @pytest.mark.parametrize("form", FORMATS)
 @pytest.mark.slow
-def test_columns_are_in_the_names_of_folders(form: str, tmp_path: Path) -> None:
+def test_columns_are_in_the_names_of_directories(form: str, tmp_path: Path) -> None:
     tables = environment()
     tables.execute_sql(f"""
         CREATE TABLE sales (bought DATE, id INT, city STRING, at_ TIMESTAMP(3), paid BOOLEAN)
@@ -42,8 +42,8 @@ def test_columns_are_in_the_names_of_folders(form: str, tmp_path: Path) -> None:
         (DATE '2026-12-21', 2, 'a=b', CAST(NULL AS TIMESTAMP(3)), FALSE),
         (CAST(NULL AS DATE), 3, '', TIMESTAMP '2026-12-21 08:00:03', TRUE),
         (DATE '2026-12-21', 4, 'a=b', TIMESTAMP '2026-12-21 08:00:04', TRUE)""").wait()
-    folders = {str(one.parent.relative_to(tmp_path)) for one in tmp_path.rglob("part-*")}
-    assert folders == {  # as Flink and Hive write them
+    directories = {str(one.parent.relative_to(tmp_path)) for one in tmp_path.rglob("part-*")}
+    assert directories == {  # as Flink and Hive write them
         "city=Köln%2FSüd/bought=2026-12-21",
         "city=a%3Db/bought=2026-12-21",
         "city=__DEFAULT_PARTITION__/bought=__DEFAULT_PARTITION__",
@@ -63,7 +63,7 @@ def test_columns_are_in_the_names_of_folders(form: str, tmp_path: Path) -> None:
     assert rows(tables, "SELECT id, city FROM sales WHERE city = 'Bonn'") == [(1, "Bonn")]
 
 
-def test_a_file_outside_of_such_folders(tmp_path: Path) -> None:
+def test_a_file_outside_of_such_directories(tmp_path: Path) -> None:
     (tmp_path / "part-0").write_text("1\n")
     tables = environment()
     tables.execute_sql(f"""CREATE TABLE t (id INT, k INT) PARTITIONED BY (k)
@@ -159,7 +159,7 @@ def test_times_within_rows(tmp_path: Path) -> None:
     ]
 
 
-def test_a_folder_is_watched(tmp_path: Path) -> None:
+def test_a_directory_is_watched(tmp_path: Path) -> None:
     (tmp_path / "1.json").write_text('{"id": 1}\n{"id": "?"}\n')
     tables = environment(batch=False)
     tables.execute_sql(f"""CREATE TABLE t (id INT) WITH ('connector' = 'filesystem',
@@ -283,29 +283,29 @@ def test_a_file_says_that_a_partition_is_complete(compaction: str, tmp_path: Pat
         DATE_FORMAT(at_, 'HH') FROM numbers""").wait()
     assert failed.exists()
     assert [n for (n,) in sorted(rows(tables, "SELECT n FROM t"))] == list(range(250))
-    folders = [out / "day_=1970-01-01" / f"hour_=0{hour}" for hour in range(5)]
-    assert sorted(out.glob("*/*")) == folders
-    for folder in folders:
-        complete_ns = (folder / "_SUCCESS").stat().st_mtime_ns
-        assert max(one.stat().st_mtime_ns for one in folder.glob("*part-*")) <= complete_ns
-    assert len({(one / "_SUCCESS").stat().st_mtime_ns for one in folders}) > 2, "not at the end"
+    directories = [out / "day_=1970-01-01" / f"hour_=0{hour}" for hour in range(5)]
+    assert sorted(out.glob("*/*")) == directories
+    for directory in directories:
+        complete_ns = (directory / "_SUCCESS").stat().st_mtime_ns
+        assert max(one.stat().st_mtime_ns for one in directory.glob("*part-*")) <= complete_ns
+    assert len({(one / "_SUCCESS").stat().st_mtime_ns for one in directories}) > 2, "not at the end"
 
 
 def test_a_file_is_complete_when_it_is_large_or_old(tmp_path: Path) -> None:
     """Without checkpoints, of a stream that does not end."""
     for index, rule in enumerate(("file-size' = '10 b", "rollover-interval' = '100 ms")):
-        folder = tmp_path / str(index)
+        directory = tmp_path / str(index)
         tables = environment(batch=False)
         tables.execute_sql("""CREATE TABLE numbers (id INT) WITH ('connector' = 'datagen',
             'rows-per-second' = '100')""")
         tables.execute_sql(f"""CREATE TABLE t (id INT) WITH ('connector' = 'filesystem',
-            'path' = '{folder}', 'format' = 'csv', 'sink.rolling-policy.{rule}',
+            'path' = '{directory}', 'format' = 'csv', 'sink.rolling-policy.{rule}',
             'sink.rolling-policy.check-interval' = '100 ms')""")
         tables.execute_sql(f"""CREATE TABLE seen (id INT) WITH ('connector' = 'filesystem',
-            'path' = '{folder}', 'format' = 'csv', 'source.monitor-interval' = '100 ms')""")
+            'path' = '{directory}', 'format' = 'csv', 'source.monitor-interval' = '100 ms')""")
         client = tables.execute_sql("INSERT INTO t SELECT id FROM numbers").get_job_client()
         assert client is not None
-        folder.mkdir(exist_ok=True)
+        directory.mkdir(exist_ok=True)
         with tables.execute_sql("SELECT id FROM seen").collect() as found:
             next(found)
         client.cancel().result()

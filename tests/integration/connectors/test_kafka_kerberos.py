@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, KafkaException
 from kafka_server import KafkaServer
-from services import service_folder
+from services import service_directory
 
 from flowyarn.common import SimpleStringSchema, Types, WatermarkStrategy
 from flowyarn.connectors.kafka.client import make_client
@@ -70,8 +70,8 @@ def test_a_client_without_kerberos_says_what_to_do() -> None:
 def kafka_of_realm(realm: Path) -> Iterator[tuple[KafkaServer, dict[str, str]]]:
     """A broker, and a user's properties."""
     assert client_has_kerberos(), "run these tests with scripts/test --suite kafka-gssapi"
-    with service_folder() as folder:
-        server = KafkaServer("kafka", folder)
+    with service_directory() as directory:
+        server = KafkaServer("kafka", directory)
         properties = server.trust(realm)
         server.start()
         yield server, properties

@@ -16,7 +16,7 @@ from kafka_server import KafkaServer
 from processes import await_condition
 
 from flowyarn.common import RestartStrategies, SimpleStringSchema, Types, WatermarkStrategy
-from flowyarn.connectors.kafka.buffered_producer import Outlet
+from flowyarn.connectors.kafka.buffered_producer import BufferedProducer
 from flowyarn.connectors.kafka.coordinators import KafkaCoordinators
 from flowyarn.connectors.kafka.record_serialization import Messages
 from flowyarn.connectors.kafka.sink import KafkaCommitter
@@ -199,7 +199,9 @@ class Writer:
         from contextlib import nullcontext
 
         timeout = {"transaction.timeout.ms": timeout_of(generation, timeout_ms)}
-        outlet = Outlet({**self._settings, **timeout, "transactional.id": name}, nullcontext)
+        outlet = BufferedProducer(
+            {**self._settings, **timeout, "transactional.id": name}, nullcontext
+        )
         outlet.connect(self._topic)
         outlet.init_transactions()
         outlet.begin_transaction()

@@ -278,7 +278,7 @@ def test_how_far_a_job_is_can_be_seen(
     row = Types.ROW_NAMED(["a"], [Types.INT()])
     schema = JsonRowDeserializationSchema.builder().type_info(row).build()
     builder = KafkaSource.builder().set_bootstrap_servers(kafka.address).set_topics(topic)
-    builder.set_group_id(topic).set_value_only_deserializer(schema).skip_unreadable_records()
+    builder.set_group_id(topic).set_value_only_deserializer(schema).skip_deserialization_errors()
     env = start_cluster(task_managers=1, slots=1).environment(1)
     env.enable_checkpointing(50)
     stream = env.from_source(builder.build(), WatermarkStrategy.no_watermarks(), "kafka")

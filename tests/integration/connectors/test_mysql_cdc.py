@@ -30,7 +30,7 @@ def server(request: pytest.FixtureRequest) -> DatabaseServer:
 
 def database(server: DatabaseServer, table: str, **more: Any) -> MySqlDatabase:
     columns = more.pop("columns", None)
-    address = Server("127.0.0.1", server.port, "flow", server.password, patience_s=5)
+    address = Server("127.0.0.1", server.port, "flow", server.password, retry_timeout_s=5)
     return MySqlDatabase(address, Selection((("flow", table),), columns), **more)
 
 

@@ -79,7 +79,7 @@ class Reader:
         address = Server("127.0.0.1", self.server.port, "flow", self.server.password, "flow")
         selection = Selection((("public", table),), more.pop("columns", None))
         database = PostgresDatabase(
-            replace(address, patience_s=5), selection, Slot.of(f"s_{table}"), **more
+            replace(address, retry_timeout_s=5), selection, Slot.of(f"s_{table}"), **more
         ).for_source(uuid4().hex)
         self._read.append(database)
         return database
@@ -220,7 +220,7 @@ def test_what_cannot_be_read_is_said(reader: Reader) -> None:
         with pytest.raises(ConfigurationError, match=message):
             wrong = replace(database.server, **{name: value})
             replace(database, server=wrong).prepare(Startup())
-    closed = replace(database.server, port=1, patience_s=0.1)
+    closed = replace(database.server, port=1, retry_timeout_s=0.1)
     with pytest.raises(InputError, match="does not answer"):
         replace(database, server=closed).prepare(Startup())
     assert not query(f"SELECT 1 FROM pg_replication_slots WHERE slot_name = 's_{table}'")

@@ -149,7 +149,7 @@ def test_a_full_server_is_waited_for(redis: Service, client: Redis) -> None:
 
 
 def test_with_tls_and_password(redis: Service, client: Redis) -> None:
-    made = config(redis).set_port(redis.port + 1).set_ssl(str(redis.folder / "data" / "ca.pem"))
+    made = config(redis).set_port(redis.port + 1).set_ssl(str(redis.directory / "data" / "ca.pem"))
     made.set_username("flow").set_database(1)
     write(Pairs(RedisCommand.SET), made, ("a", 1))
     assert client.get("a") is None
@@ -168,7 +168,7 @@ def test_what_is_wrong_is_said(
     assert "wrong kind of value" in str(raised.value)
     with pytest.raises(JobFailedError, match="a value for Redis is .* not {'b': 1}"):
         write(Pairs(RedisCommand.SET), config(redis), ("a", {"b": 1}))
-    monkeypatch.setattr(redis_writer, "START_PATIENCE_S", 0.2)
+    monkeypatch.setattr(redis_writer, "START_RETRY_TIMEOUT_S", 0.2)
     port = free_port()
     with pytest.raises(JobFailedError, match=f"Redis at 127.0.0.1:{port} cannot be reached"):
         write(Pairs(RedisCommand.SET), config(redis).set_port(port), ("a", 1))

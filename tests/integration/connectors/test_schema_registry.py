@@ -113,7 +113,7 @@ def test_messages_without_a_schema_go_to_a_side_output(kafka: KafkaServer, regis
     builder = source(kafka, topic, AvroReader.for_generic(schema, registry))
     env = StreamExecutionEnvironment.get_execution_environment()
     env.set_parallelism(1)
-    found = builder.side_output_unreadable_records(tag).build()
+    found = builder.side_output_deserialization_errors(tag).build()
     stream = env.from_source(found, WatermarkStrategy.no_watermarks(), "Kafka")
     good = stream.map(lambda one: ("good", one["id"]))
     bad = stream.get_side_output(tag).map(lambda one: (one.record.offset, one.reason))

@@ -12,7 +12,7 @@ from typing import Any
 import pyarrow as pa
 import pytest
 from hive import MetastoreServer, add_partition, register, storage, write
-from services import service_folder
+from services import service_directory
 
 from flowyarn.errors import FlowyarnError
 from flowyarn.table import EnvironmentSettings, TableEnvironment
@@ -24,9 +24,9 @@ _DEFAULT = "__HIVE_DEFAULT_PARTITION__"
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
-    """A folder for tables, in which the server may make others."""
-    with service_folder() as path:
+def directory() -> Iterator[Path]:
+    """A directory for tables, in which the server may make others."""
+    with service_directory() as path:
         path.chmod(0o777)
         yield path
 
@@ -48,27 +48,27 @@ def rows(tables: TableEnvironment, query: str) -> list[tuple[Any, ...]]:
 
 
 def test_partitions_lie_where_the_metastore_says(
-    metastore: MetastoreServer, tables: TableEnvironment, folder: Path
+    metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
-    database = metastore.new_database(folder)
+    database = metastore.new_database(directory)
     columns = [("id", "bigint"), ("note", "string")]
     register(
         metastore.client,
         database,
         "orders",
-        storage("parquet", f"file:{folder}/orders", columns),
+        storage("parquet", f"file:{directory}/orders", columns),
         [("day", "string"), ("hour", "int")],
     )
     places = {("2026-12-21", "7"): "elsewhere/a", ("2026-12-22", "23"): "b", (_DEFAULT, "1"): "c"}
     for number, (values, place) in enumerate(places.items()):
         # The second has files of another format, and all lack a column that the table has now.
         form = "orc" if number == 1 else "parquet"
-        write(form, folder / place / "part-0", pa.table({"ID": [number, number + 10]}))
-        files = storage(form, f"file:{folder}/{place}", columns)
+        write(form, directory / place / "part-0", pa.table({"ID": [number, number + 10]}))
+        files = storage(form, f"file:{directory}/{place}", columns)
         add_partition(metastore.client, database, "orders", values, files)
-    gone = storage("parquet", f"file:{folder}/gone", columns)
+    gone = storage("parquet", f"file:{directory}/gone", columns)
     add_partition(metastore.client, database, "orders", ("2026-12-23", "0"), gone)
-    (folder / "gone").rmdir()
+    (directory / "gone").rmdir()
 
     name = f"hive.{database}.orders"
     assert rows(tables, f"SELECT * FROM {name}") == [
@@ -81,7 +81,7 @@ def test_partitions_lie_where_the_metastore_says(
     ]
     # Partitions that are not asked for are not looked at: the others' files are gone.
     for place in ("elsewhere/a", "c"):
-        (folder / place / "part-0").write_text("no Parquet")
+        (directory / place / "part-0").write_text("no Parquet")
     late = f"SELECT id FROM {name} WHERE day >= '2026-12-22' AND hour > 22"
     assert rows(tables, late) == [(1,), (11,)]
     assert rows(tables, f"SELECT COUNT(*) FROM {name} WHERE hour IN (22, 23)") == [(2,)]
@@ -90,14 +90,14 @@ def test_partitions_lie_where_the_metastore_says(
 
 
 def test_a_session_finds_its_way(
-    metastore: MetastoreServer, tables: TableEnvironment, folder: Path
+    metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
-    database = metastore.new_database(folder)
+    database = metastore.new_database(directory)
     columns = [("id", "int"), ("tags", "array<string>")]
     layout = {"field.delim": ",", "collection.delim": ";"}
-    files = storage("text", f"file:{folder}/t", columns, **layout)
+    files = storage("text", f"file:{directory}/t", columns, **layout)
     register(metastore.client, database, "t", files, parameters={"skip.header.line.count": "1"})
-    (folder / "t" / "a.csv").write_text("id,tags\n1,a;b\n2\n")
+    (directory / "t" / "a.csv").write_text("id,tags\n1,a;b\n2\n")
 
     tables.execute_sql("USE CATALOG hive")
     assert tables.get_current_database() == "default"
@@ -113,20 +113,20 @@ def test_a_session_finds_its_way(
 
 
 def test_tables_that_only_hive_reads_are_listed(
-    metastore: MetastoreServer, tables: TableEnvironment, folder: Path
+    metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
-    database, client = metastore.new_database(folder), metastore.client
+    database, client = metastore.new_database(directory), metastore.client
     columns = [("id", "int")]
-    plain = storage("orc", f"file:{folder}/a", columns)
+    plain = storage("orc", f"file:{directory}/a", columns)
     inserts = {"transactional": "true", "transactional_properties": "insert_only"}
     register(client, database, "changes", plain, parameters=inserts, table_type="MANAGED_TABLE")
     view = storage("text", "", columns)
     view.location = None
     register(client, database, "v", view, table_type="VIRTUAL_VIEW")
-    sequence = storage("text", f"file:{folder}/s", columns)
+    sequence = storage("text", f"file:{directory}/s", columns)
     sequence.input_format = "org.apache.hadoop.mapred.SequenceFileInputFormat"
     register(client, database, "s", sequence)
-    union = storage("orc", f"file:{folder}/u", [("u", "uniontype<int,string>")])
+    union = storage("orc", f"file:{directory}/u", [("u", "uniontype<int,string>")])
     register(client, database, "u", union)
     assert rows(tables, f"SHOW TABLES FROM hive.{database}") == [
         ("changes",),
@@ -173,7 +173,7 @@ _KEYS = {"string": "k{}", "int": "{}", "date": "2026-01-0{}"}
 
 
 def _random_table(
-    metastore: MetastoreServer, database: str, folder: Path, seed: int
+    metastore: MetastoreServer, database: str, directory: Path, seed: int
 ) -> tuple[str, list[tuple[Any, ...]], list[str]]:
     """A table of random columns and partitions: its name, its rows, and its columns."""
     dice, name = random.Random(seed), f"t{seed}"
@@ -181,12 +181,12 @@ def _random_table(
     key = dice.choice(list(_KEYS))
     form = dice.choice(["parquet", "orc", "text"])
     columns = list(types.items())
-    files = storage(form, f"file:{folder}/{name}", columns)
+    files = storage(form, f"file:{directory}/{name}", columns)
     register(metastore.client, database, name, files, [("k", key)])
     expected: list[tuple[Any, ...]] = []
     for number in range(1, dice.randint(2, 5)):
         form = dice.choice(["parquet", "orc", "text"])
-        place = folder / name / dice.choice([f"k={number}", f"x/{number}"])
+        place = directory / name / dice.choice([f"k={number}", f"x/{number}"])
         text = _KEYS[key].format(number)
         value = {"string": str, "int": int, "date": datetime.date.fromisoformat}[key](text)
         add_partition(
@@ -214,11 +214,11 @@ def _random_table(
     "seeds", [range(4), pytest.param(range(4, 60), marks=pytest.mark.extended)]
 )
 def test_random_tables(
-    metastore: MetastoreServer, tables: TableEnvironment, folder: Path, seeds: range
+    metastore: MetastoreServer, tables: TableEnvironment, directory: Path, seeds: range
 ) -> None:
-    database = metastore.new_database(folder)
+    database = metastore.new_database(directory)
     for seed in seeds:
-        name, expected, columns = _random_table(metastore, database, folder, seed)
+        name, expected, columns = _random_table(metastore, database, directory, seed)
         tables.get_config().set("parallelism.default", str(1 + seed % 3))
         read = rows(tables, f"SELECT * FROM hive.{database}.{name}")
         assert read == sorted(expected, key=repr), f"seed {seed}"
@@ -241,16 +241,16 @@ def _session(metastore: MetastoreServer) -> TableEnvironment:
 
 @pytest.mark.parametrize("form", ["parquet", "text"])
 def test_tables_are_made_and_filled_for_all(
-    metastore: MetastoreServer, tables: TableEnvironment, folder: Path, form: str
+    metastore: MetastoreServer, tables: TableEnvironment, directory: Path, form: str
 ) -> None:
-    database = f"made_{form}_{folder.name.replace('-', '_')}".lower()
+    database = f"made_{form}_{directory.name.replace('-', '_')}".lower()
     tables.execute_sql(
-        f"CREATE DATABASE hive.{database} WITH ('hive.database.location-uri' = 'file:{folder}')"
+        f"CREATE DATABASE hive.{database} WITH ('hive.database.location-uri' = 'file:{directory}')"
     )
     tables.execute_sql(
         f"CREATE TABLE hive.{database}.t (id BIGINT, Note STRING, ts TIMESTAMP(3), k INT) "
         f"PARTITIONED BY (k) WITH ('connector' = 'hive', 'format' = '{form}', "
-        f"'path' = 'file:{folder}/t', "
+        f"'path' = 'file:{directory}/t', "
         "'sink.partition-commit.policy.kind' = 'metastore,success-file')"
     )
     with pytest.raises(FlowyarnError, match="already"):
@@ -266,7 +266,7 @@ def test_tables_are_made_and_filled_for_all(
     assert rows(other, "SELECT * FROM t") == expected
     partitions = metastore.client.partitions(database, "t")
     assert sorted([partition.values for partition in partitions]) == [["1"], [_DEFAULT]]
-    assert (folder / "t" / "k=1" / "_SUCCESS").exists()
+    assert (directory / "t" / "k=1" / "_SUCCESS").exists()
     # What is changed here is so for the first session, too.
     other.execute_sql("ALTER TABLE t ADD more DOUBLE")
     other.execute_sql("ALTER TABLE t RENAME TO u")
@@ -283,12 +283,12 @@ def test_tables_are_made_and_filled_for_all(
 
 
 def test_tables_of_other_systems_are_kept_as_flink_keeps_them(
-    metastore: MetastoreServer, tables: TableEnvironment, folder: Path
+    metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
-    database = metastore.new_database(folder)
+    database = metastore.new_database(directory)
     tables.execute_sql(
         f"CREATE TABLE hive.{database}.lines (id INT, twice AS id * 2) "
-        f"WITH ('connector' = 'filesystem', 'format' = 'csv', 'path' = '{folder}/lines')"
+        f"WITH ('connector' = 'filesystem', 'format' = 'csv', 'path' = '{directory}/lines')"
     )
     tables.execute_sql(f"INSERT INTO hive.{database}.lines VALUES (1), (2)").wait()
     assert rows(_session(metastore), f"SELECT * FROM {database}.lines") == [(1, 2), (2, 4)]
@@ -303,13 +303,13 @@ def test_tables_of_other_systems_are_kept_as_flink_keeps_them(
     assert metastore.client.tables(database) == []
 
 
-def test_a_table_is_followed_as_it_grows(metastore: MetastoreServer, folder: Path) -> None:
-    database, columns = metastore.new_database(folder), [("id", "int")]
-    files = storage("orc", f"file:{folder}/t", columns)
+def test_a_table_is_followed_as_it_grows(metastore: MetastoreServer, directory: Path) -> None:
+    database, columns = metastore.new_database(directory), [("id", "int")]
+    files = storage("orc", f"file:{directory}/t", columns)
     register(metastore.client, database, "t", files, [("k", "int")])
 
     def add(number: int) -> None:
-        place = folder / f"p{number}"
+        place = directory / f"p{number}"
         write("orc", place / "a", pa.table({"id": [number]}))
         files = storage("orc", f"file:{place}", columns)
         add_partition(metastore.client, database, "t", [str(number)], files)
@@ -326,16 +326,16 @@ def test_a_table_is_followed_as_it_grows(metastore: MetastoreServer, folder: Pat
 
 
 def test_delta_tables_are_found_by_their_names(
-    metastore: MetastoreServer, tables: TableEnvironment, folder: Path
+    metastore: MetastoreServer, tables: TableEnvironment, directory: Path
 ) -> None:
     import deltalake
 
-    deltalake.write_deltalake(str(folder / "t"), pa.table({"id": [1, 2], "k": ["a", "b"]}))
-    database = metastore.new_database(folder)
+    deltalake.write_deltalake(str(directory / "t"), pa.table({"id": [1, 2], "k": ["a", "b"]}))
+    database = metastore.new_database(directory)
     # As Spark describes them: the columns are in the table's own log.
-    files = storage("parquet", f"file:{folder}/t-__PLACEHOLDER__", [("col", "array<string>")])
+    files = storage("parquet", f"file:{directory}/t-__PLACEHOLDER__", [("col", "array<string>")])
     assert files.serde is not None
-    files.serde.parameters = {"path": f"file:{folder}/t"}
+    files.serde.parameters = {"path": f"file:{directory}/t"}
     provider = {"spark.sql.sources.provider": "delta"}
     register(metastore.client, database, "t", files, parameters=provider)
     assert rows(tables, f"SELECT k, id FROM hive.{database}.t") == [("a", 1), ("b", 2)]

@@ -39,7 +39,9 @@ def test_by_ticket_and_by_token(
     by_ticket = Metastore(settings)
     # Longer than one protected message may be.
     parameters = {f"key{number}": "x" * 1000 for number in range(150)}
-    place = f"file:{server.folder}/data/warehouse/large"  # the server enters no folder of root's
+    place = (
+        f"file:{server.directory}/data/warehouse/large"  # the server enters no directory of root's
+    )
     by_ticket.create_database(Database("large", "", place, parameters))
     assert by_ticket.databases() == ["default", "large"]
     # What an application on YARN gets.

@@ -18,7 +18,7 @@ from hive import MetastoreServer, running_metastore
 from iceberg import SCHEMA, commit_at_once, ids
 from ports import free_port
 from processes import await_condition
-from services import service_folder
+from services import service_directory
 
 from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
 from flowyarn.connectors.iceberg.committer import IcebergCommitter
@@ -66,15 +66,15 @@ def server(request: pytest.FixtureRequest) -> Iterator[MetastoreServer]:
     with running_metastore(has_kerberos, **settings) as made, pytest.MonkeyPatch.context() as patch:
         if has_kerberos:
             patch.setenv("KRB5_CONFIG", str(made.realm / "krb5.conf"))
-            patch.setenv("KRB5CCNAME", f"FILE:{made.folder}/tickets")
+            patch.setenv("KRB5CCNAME", f"FILE:{made.directory}/tickets")
             subprocess.run(["kinit", "-kt", str(made.realm / "flow.keytab"), "flow"], check=True)
         yield made
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
-    """A folder for tables, in which the server may make others."""
-    with service_folder() as path:
+def directory() -> Iterator[Path]:
+    """A directory for tables, in which the server may make others."""
+    with service_directory() as path:
         path.chmod(0o777)
         yield path
 
@@ -99,9 +99,9 @@ def test_it_listens_on_loopback_only(server: MetastoreServer) -> None:
 
 
 def test_partitions_are_written_and_found_by_a_filter(
-    server: MetastoreServer, folder: Path
+    server: MetastoreServer, directory: Path
 ) -> None:
-    database, tables = server.new_database(folder), session(server)
+    database, tables = server.new_database(directory), session(server)
     tables.use_database(database)
     tables.execute_sql(
         "CREATE TABLE t (id INT, k STRING, n INT, d DATE) PARTITIONED BY (k, n, d) "
@@ -115,7 +115,7 @@ def test_partitions_are_written_and_found_by_a_filter(
     assert rows(tables, "SELECT k FROM t WHERE n = 1") == [("10:00 ü/%",)] * 2
     assert rows(tables, "SELECT id FROM t WHERE n IS NULL") == [(0,), (0,)]
     # A query that looks at this partition fails.
-    for file in (folder / "t" / "k=k2").rglob("part-*"):
+    for file in (directory / "t" / "k=k2").rglob("part-*"):
         file.write_text("no Parquet")
     with pytest.raises(FlowyarnError, match="cannot be read as Parquet"):
         rows(tables, "SELECT id FROM t")
@@ -130,13 +130,13 @@ def test_partitions_are_written_and_found_by_a_filter(
         assert found == [(10,), (10,), (9,), (9,)], condition
 
 
-def test_tables_are_made_changed_and_dropped(server: MetastoreServer, folder: Path) -> None:
+def test_tables_are_made_changed_and_dropped(server: MetastoreServer, directory: Path) -> None:
     tables = session(server)
     run = tables.execute_sql
-    run(f"CREATE DATABASE made WITH ('hive.database.location-uri' = 'file:{folder}')")
+    run(f"CREATE DATABASE made WITH ('hive.database.location-uri' = 'file:{directory}')")
     run("USE made")
     run("CREATE TABLE own (id INT) WITH ('connector' = 'hive', 'format' = 'orc')")
-    run(f"CREATE TABLE lent (id INT) WITH ('connector' = 'hive', 'path' = 'file:{folder}/x')")
+    run(f"CREATE TABLE lent (id INT) WITH ('connector' = 'hive', 'path' = 'file:{directory}/x')")
     with pytest.raises(FlowyarnError, match="already"):
         run("CREATE TABLE own (id INT) WITH ('connector' = 'hive')")
     for name in ("own", "lent"):
@@ -148,19 +148,19 @@ def test_tables_are_made_changed_and_dropped(server: MetastoreServer, folder: Pa
     assert tables.list_tables() == ["lent2", "own2"]
     run("DROP TABLE own2")
     run("DROP TABLE lent2")
-    assert [one.name for one in folder.iterdir()] == ["x"], "files go unless 'path' named them"
+    assert [one.name for one in directory.iterdir()] == ["x"], "files go unless 'path' named them"
     run("CREATE TABLE last (id INT) WITH ('connector' = 'hive')")
     run("USE `default`")
     run("DROP DATABASE made CASCADE")
     assert "made" not in server.client.databases()
 
 
-def test_flinks_tables_are_kept(server: MetastoreServer, folder: Path) -> None:
-    database, tables = server.new_database(folder), session(server)
+def test_flinks_tables_are_kept(server: MetastoreServer, directory: Path) -> None:
+    database, tables = server.new_database(directory), session(server)
     tables.use_database(database)
     tables.execute_sql(
         "CREATE TABLE t (id INT, twice AS id * 2) "
-        f"WITH ('connector' = 'filesystem', 'format' = 'csv', 'path' = '{folder}/lines')"
+        f"WITH ('connector' = 'filesystem', 'format' = 'csv', 'path' = '{directory}/lines')"
     )
     tables.execute_sql("ALTER TABLE t SET ('csv.field-delimiter' = ';')")
     tables.execute_sql("ALTER TABLE t RENAME TO u")
@@ -172,8 +172,10 @@ def test_flinks_tables_are_kept(server: MetastoreServer, folder: Path) -> None:
     assert server.client.tables(database) == []
 
 
-def test_iceberg_tables_are_made_changed_and_dropped(server: MetastoreServer, folder: Path) -> None:
-    database, tables = server.new_database(folder), session(server)
+def test_iceberg_tables_are_made_changed_and_dropped(
+    server: MetastoreServer, directory: Path
+) -> None:
+    database, tables = server.new_database(directory), session(server)
     run = tables.execute_sql
     run(f"CREATE TABLE {database}.plain (id INT) WITH ('connector' = 'hive')")
     run(f"USE lake.{database}")
@@ -191,12 +193,12 @@ def test_iceberg_tables_are_made_changed_and_dropped(server: MetastoreServer, fo
     assert rows(tables, f"SELECT * FROM hive.{database}.u") == [(1, 1, None), (2, 2, 0.5)]
     run("DROP TABLE u")
     assert server.client.tables(database) == ["plain"]
-    assert len([*folder.rglob("*.parquet")]) == 2
+    assert len([*directory.rglob("*.parquet")]) == 2
 
 
-def test_committers_wait_for_each_other(server: MetastoreServer, folder: Path) -> None:
+def test_committers_wait_for_each_other(server: MetastoreServer, directory: Path) -> None:
     catalog = CatalogLoader("lake", {"hive-conf-dir": server.conf_dir})
-    loader = TableLoader(catalog, server.new_database(folder), "orders")
+    loader = TableLoader(catalog, server.new_database(directory), "orders")
     catalog.load().create_table((loader.database, loader.table), SCHEMA)
     files = commit_at_once(loader, ["a", "a", "b", "c"], 4)
     assert not IcebergCommitter(loader).commit(files)
@@ -204,11 +206,11 @@ def test_committers_wait_for_each_other(server: MetastoreServer, folder: Path) -
 
 
 def test_only_locks_of_the_dead_are_taken_away(
-    server: MetastoreServer, folder: Path, monkeypatch: pytest.MonkeyPatch
+    server: MetastoreServer, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in {"_DEAD_MS": 2_000, "_HEARTBEAT_S": 0.2, "_WAIT_MAX_S": 3.0}.items():
         monkeypatch.setattr(locks, name, value)
-    database = server.new_database(folder)
+    database = server.new_database(directory)
     first, second, third = [
         TableLock(Metastore(server.client.settings), database, "t") for _ in range(3)
     ]

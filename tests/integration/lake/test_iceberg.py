@@ -89,8 +89,8 @@ def test_each_row_is_written_and_read_once(seed: int, catalog: CatalogLoader) ->
         input_type=TYPE,
     )
     table = loader.load()
-    folder = Path(table.location().removeprefix("file://"), "data")
-    written = {str(path) for path in folder.rglob("*.parquet")}
+    directory = Path(table.location().removeprefix("file://"), "data")
+    written = {str(path) for path in directory.rglob("*.parquet")}
     assert written == {one.removeprefix("file://") for one in append.known_paths(table)}
     source = IcebergSource.for_row_data().table_loader(loader)
     if seed % 2:

@@ -16,7 +16,7 @@ from flowyarn.connectors.iceberg import append, committer
 from flowyarn.connectors.iceberg.catalog import CatalogLoader, TableLoader
 from flowyarn.connectors.iceberg.committer import IcebergCommitter
 from flowyarn.connectors.iceberg.expiry import Retention, expire
-from flowyarn.connectors.iceberg.history import Reading, Snapshots, StreamingStartingStrategy
+from flowyarn.connectors.iceberg.history import ScanOptions, Snapshots, StreamingStartingStrategy
 from flowyarn.connectors.iceberg.sink import IcebergSink
 from flowyarn.errors import ConfigurationError, InputError
 from flowyarn.system.clock import SystemClock
@@ -176,12 +176,14 @@ def test_a_tag_that_is_made_meanwhile_stays(catalog: CatalogLoader) -> None:
 
 def test_a_reader_that_is_behind_skips_nothing(catalog: CatalogLoader) -> None:
     loader = new_table(catalog)
-    reader = Snapshots(loader, ["id"], Reading(interval_ms=1), None)
+    reader = Snapshots(loader, ["id"], ScanOptions(interval_ms=1), None)
     empty = reader.since(None).seen
     made = grow(loader, 1, 2, 3)
     assert len(reader.since(empty).commits) == 3
     since = StreamingStartingStrategy.INCREMENTAL_FROM_SNAPSHOT_TIMESTAMP
-    by_time = Snapshots(loader, ["id"], Reading(interval_ms=1, strategy=since, start_ms=1), None)
+    by_time = Snapshots(
+        loader, ["id"], ScanOptions(interval_ms=1, strategy=since, start_ms=1), None
+    )
     assert len(by_time.since(None).commits) == 3
     expire_at(loader.load(), later(6))
     for seen in (empty, made[0]):

@@ -17,7 +17,7 @@ from hive import MetastoreServer
 from iceberg import SCHEMA, TYPE, data_file, ids
 from processes import await_condition
 from pyiceberg.transforms import BucketTransform, IdentityTransform
-from services import service_folder
+from services import service_directory
 
 from flowyarn.common import RestartStrategies, Row, WatermarkStrategy
 from flowyarn.common.time import Duration
@@ -44,9 +44,9 @@ pytestmark = [
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
-    """A folder for tables, in which the server may make others."""
-    with service_folder() as path:
+def directory() -> Iterator[Path]:
+    """A directory for tables, in which the server may make others."""
+    with service_directory() as path:
         path.chmod(0o777)
         yield path
 
@@ -57,8 +57,8 @@ def catalog(metastore: MetastoreServer) -> CatalogLoader:
 
 
 @pytest.fixture
-def database(metastore: MetastoreServer, folder: Path) -> str:
-    return metastore.new_database(folder)
+def database(metastore: MetastoreServer, directory: Path) -> str:
+    return metastore.new_database(directory)
 
 
 @pytest.fixture(scope="module")
@@ -80,10 +80,10 @@ def test_a_growing_table_is_copied_once_though_processes_die(
     cluster: Any,
     catalog: CatalogLoader,
     database: str,
-    folder: Path,
+    directory: Path,
 ) -> None:
     """Numbers go to one table, and from that to another, while slots are killed."""
-    go, count = folder / "go", 500
+    go, count = directory / "go", 500
     tables = [TableLoader(catalog, database, name) for name in ("first", "second")]
     for one in tables:
         catalog.load().create_table((database, one.table), SCHEMA)

@@ -21,7 +21,7 @@ from standalone import StandaloneCluster
 
 from flowyarn.common import RestartStrategies, WatermarkStrategy
 from flowyarn.connectors.iceberg.catalog import TableLoader
-from flowyarn.connectors.iceberg.history import Reading, Snapshots
+from flowyarn.connectors.iceberg.history import ScanOptions, Snapshots
 from flowyarn.connectors.lake.time_column import TimeColumn
 from flowyarn.datastream import ProcessFunction, StreamExecutionEnvironment
 from flowyarn.datastream.connectors.delta import DeltaSource
@@ -50,14 +50,14 @@ WINDOW_MS = 10_000
 class Table:
     """One that another program writes, with a file for each partition and commit."""
 
-    def __init__(self, kind: str, folder: Path) -> None:
+    def __init__(self, kind: str, directory: Path) -> None:
         self.kind = kind
-        self.options = place_of(kind, folder)
-        self.path = str(folder / "orders")
+        self.options = place_of(kind, directory)
+        self.path = str(directory / "orders")
         if kind == "delta":
             DeltaTable.create(self.path, SCHEMA, partition_by=["part"])
             return
-        lake = catalog_in(folder)
+        lake = catalog_in(directory)
         with lake.load().create_table("sales.orders", SCHEMA).update_spec() as spec:
             spec.add_identity("part")
         self.loader = TableLoader.from_catalog(lake, "sales.orders")
@@ -250,7 +250,7 @@ def test_later_commits_tell_their_times(table: Table) -> None:
             DeltaSource.for_continuous_row_data(table.path).watermark_column("ts").build().history()
         )
     else:
-        reading = Reading(interval_ms=1, time_column=TimeColumn("ts"))
+        reading = ScanOptions(interval_ms=1, time_column=TimeColumn("ts"))
         history = Snapshots(table.loader, ["ms"], reading, None)
     seen = history.since(None).seen
     table.append([("a", 5), ("a", -1_500), ("b", 7)])

@@ -17,7 +17,7 @@ from pyarrow import parquet
 from flowyarn.common import Row
 from flowyarn.connectors.iceberg.committer import IcebergCommitter
 from flowyarn.connectors.iceberg.database import DatabaseTables
-from flowyarn.connectors.iceberg.history import Reading, Snapshots, StreamingStartingStrategy
+from flowyarn.connectors.iceberg.history import ScanOptions, Snapshots, StreamingStartingStrategy
 from flowyarn.datastream import RuntimeExecutionMode, StreamExecutionEnvironment
 from flowyarn.datastream.connectors.iceberg import IcebergSink, IcebergSource, TableLoader
 from flowyarn.errors import FlowyarnError
@@ -138,7 +138,7 @@ def test_where_reading_begins_and_ends(orders: TableLoader) -> None:
         orders.load().manage_snapshots().create_tag(snapshot_id, f"t{number}").commit()
     assert found(session(orders), "orders", "'start-tag' = 't1', 'end-tag' = 't3'") == [2, 3]
     strategy = StreamingStartingStrategy.INCREMENTAL_FROM_LATEST_SNAPSHOT_EXCLUSIVE
-    history = Snapshots(orders, ["id"], Reading(interval_ms=1, strategy=strategy), None)
+    history = Snapshots(orders, ["id"], ScanOptions(interval_ms=1, strategy=strategy), None)
     assert history.since(None) == (snapshot_id, [])
 
 

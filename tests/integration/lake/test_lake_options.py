@@ -158,13 +158,15 @@ def test_a_query_that_changes_rows_of_delta(tables: TableEnvironment, tmp_path: 
 # ------------------------------------------------------------------------------- INSERT OVERWRITE
 
 
-def found_by_the_library(kind: str, folder: Path) -> list[tuple[Any, ...]]:
+def found_by_the_library(kind: str, directory: Path) -> list[tuple[Any, ...]]:
     if kind == "delta":
         rows = pa.table(
-            QueryBuilder().register("t", DeltaTable(folder / "orders")).execute("SELECT * FROM t")
+            QueryBuilder()
+            .register("t", DeltaTable(directory / "orders"))
+            .execute("SELECT * FROM t")
         )
     else:
-        table = catalog_in(folder).load().load_table("sales.orders")
+        table = catalog_in(directory).load().load_table("sales.orders")
         rows = table.scan().to_arrow()
         snapshot = table.current_snapshot()
         assert snapshot and snapshot.summary and snapshot.summary["total-records"] == str(len(rows))

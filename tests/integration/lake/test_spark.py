@@ -19,7 +19,7 @@ from deltalake import DeltaTable, QueryBuilder
 from hive import MetastoreServer
 from iceberg import ids
 from processes import await_condition
-from services import service_folder
+from services import service_directory
 from spark import Spark, running_spark
 from standalone import StandaloneCluster
 
@@ -67,16 +67,16 @@ def spark(metastore: MetastoreServer, tmp_path_factory: pytest.TempPathFactory) 
 
 
 @pytest.fixture
-def folder() -> Iterator[Path]:
-    """A folder for tables, in which the Metastore may make others."""
-    with service_folder() as path:
+def directory() -> Iterator[Path]:
+    """A directory for tables, in which the Metastore may make others."""
+    with service_directory() as path:
         path.chmod(0o777)
         yield path
 
 
 @pytest.fixture
-def database(metastore: MetastoreServer, folder: Path) -> str:
-    return metastore.new_database(folder)
+def database(metastore: MetastoreServer, directory: Path) -> str:
+    return metastore.new_database(directory)
 
 
 @pytest.fixture
@@ -108,7 +108,7 @@ class Iceberg:
             f"CREATE TABLE {self.name} (id BIGINT, k STRING) USING iceberg PARTITIONED BY (k) "
             "TBLPROPERTIES ('commit.retry.num-retries' = '20', 'commit.retry.max-wait-ms' = '500')"
         )
-        self.folder = Path(self._loader.load().location().removeprefix("file:"))
+        self.directory = Path(self._loader.load().location().removeprefix("file:"))
 
     def sink(self) -> Any:
         return IcebergSink(self._loader)
@@ -142,23 +142,23 @@ class Iceberg:
 class Delta:
     """A Delta table that Spark has made: see `Iceberg`."""
 
-    def __init__(self, spark: Spark, folder: Path) -> None:
-        self._spark, self.folder, self.name = spark, folder, f"delta.`{folder}`"
+    def __init__(self, spark: Spark, directory: Path) -> None:
+        self._spark, self.directory, self.name = spark, directory, f"delta.`{directory}`"
         spark.sql(
             f"CREATE TABLE {self.name} (id BIGINT, k STRING) USING delta PARTITIONED BY (k) "
             "TBLPROPERTIES ('delta.checkpointInterval' = '5')"
         )
 
     def sink(self) -> Any:
-        sink = DeltaSink.for_row_data(str(self.folder), None, FIELDS)
+        sink = DeltaSink.for_row_data(str(self.directory), None, FIELDS)
         return sink.with_partition_columns("k").build()
 
     def source(self) -> Any:
-        source = DeltaSource.for_continuous_row_data(str(self.folder))
+        source = DeltaSource.for_continuous_row_data(str(self.directory))
         return source.update_check_interval_millis(200).build()
 
     def ids(self) -> set[int]:
-        query = QueryBuilder().register("given", DeltaTable(self.folder))
+        query = QueryBuilder().register("given", DeltaTable(self.directory))
         return set(pa.table(query.execute("SELECT id FROM given"))["id"].to_pylist())
 
     def compact(self) -> int:
@@ -194,17 +194,17 @@ def test_spark_compacts_and_cleans_a_table_that_is_written_and_followed(
     spark: Spark,
     metastore: MetastoreServer,
     database: str,
-    folder: Path,
+    directory: Path,
     start_cluster: Callable[..., StandaloneCluster],
 ) -> None:
     """One job fills it, another copies it as it grows, and their slots are killed."""
     first, copy = [
         Iceberg(spark, metastore, database, name)
         if kind == "iceberg"
-        else Delta(spark, folder / name)
+        else Delta(spark, directory / name)
         for name in ("first", "copy")
     ]
-    cluster, hurry = start_cluster(task_managers=parallelism, slots=2), folder / "hurry"
+    cluster, hurry = start_cluster(task_managers=parallelism, slots=2), directory / "hurry"
 
     def slow(number: int) -> Row:
         if not hurry.exists():
@@ -248,9 +248,9 @@ def test_spark_compacts_and_cleans_a_table_that_is_written_and_followed(
     copying.cancel().result(DEADLINE_S)
 
     # A week later Spark knows each of our files as the table's, and removes only a stranger.
-    stranger = first.folder / "stranger.parquet"
+    stranger = first.directory / "stranger.parquet"
     stranger.write_text("nobody's")
-    make_old(*first.folder.rglob("*.parquet"), *first.folder.rglob("*.avro"))
+    make_old(*first.directory.rglob("*.parquet"), *first.directory.rglob("*.avro"))
     first.clean()
     assert not stranger.exists()
     for table in (first, copy):
@@ -264,15 +264,17 @@ def test_spark_compacts_and_cleans_a_table_that_is_written_and_followed(
 
 @pytest.mark.parametrize("kind", ["iceberg", "delta"])
 def test_spark_reads_and_compacts_upserts(
-    kind: str, spark: Spark, tables: TableEnvironment, database: str, folder: Path
+    kind: str, spark: Spark, tables: TableEnvironment, database: str, directory: Path
 ) -> None:
     ours = sparks = f"lake.{database}.t"
     options = "'write.upsert.enabled' = 'true'"
     everything = "options => map('rewrite-all', 'true')"
     compact = f"CALL lake.system.rewrite_data_files(table => '{ours}', {everything})"
     if kind == "delta":
-        ours, sparks = "t", f"delta.`{folder}/t`"
-        options = f"'connector' = 'delta', 'table-path' = '{folder}/t', 'upsert-enabled' = 'true'"
+        ours, sparks = "t", f"delta.`{directory}/t`"
+        options = (
+            f"'connector' = 'delta', 'table-path' = '{directory}/t', 'upsert-enabled' = 'true'"
+        )
         compact = f"OPTIMIZE {sparks}"
     run = tables.execute_sql
     run(
@@ -335,25 +337,25 @@ def test_sparks_iceberg_table_is_read_with_its_position_deletes(
         assert spark.sql(f"SELECT k FROM {name} WHERE {condition}") == [(key,)]
 
 
-def delta_table(tables: TableEnvironment, folder: Path) -> None:
+def delta_table(tables: TableEnvironment, directory: Path) -> None:
     """Let a session know the table of `SPARKS_ROWS` as `t`."""
     tables.execute_sql(
         "CREATE TABLE t (id BIGINT, k STRING, d DATE, price DECIMAL(10, 2), ts TIMESTAMP_LTZ(6), "
         "tags ARRAY<STRING>) PARTITIONED BY (k, d) "
-        f"WITH ('connector' = 'delta', 'table-path' = '{folder}')"
+        f"WITH ('connector' = 'delta', 'table-path' = '{directory}')"
     )
 
 
 def test_sparks_partitioned_delta_table_is_read(
-    spark: Spark, tables: TableEnvironment, folder: Path
+    spark: Spark, tables: TableEnvironment, directory: Path
 ) -> None:
-    name = f"delta.`{folder}/t`"
+    name = f"delta.`{directory}/t`"
     spark.sql(
         f"CREATE TABLE {name} USING delta PARTITIONED BY (k, d) "
         f"TBLPROPERTIES ('delta.checkpointInterval' = '1') AS {SPARKS_ROWS}"
     )
     spark.sql(f"DELETE FROM {name} WHERE id % 7 = 0")
-    delta_table(tables, folder / "t")
+    delta_table(tables, directory / "t")
     expected = [sparks_row(number) for number in range(100) if number % 7]
     assert rows(tables, all_columns("t")) == expected
     some = rows(tables, f"{all_columns('t')} WHERE k = '{KEYS[1]}' AND id > 50")
@@ -370,13 +372,13 @@ def test_sparks_partitioned_delta_table_is_read(
     "feature", ["'delta.enableDeletionVectors' = 'true'", "'delta.columnMapping.mode' = 'name'"]
 )
 def test_sparks_delta_table_with_a_newer_feature_is_read(
-    feature: str, spark: Spark, tables: TableEnvironment, folder: Path
+    feature: str, spark: Spark, tables: TableEnvironment, directory: Path
 ) -> None:
-    name = f"delta.`{folder}/t`"
+    name = f"delta.`{directory}/t`"
     spark.sql(
         f"CREATE TABLE {name} USING delta PARTITIONED BY (k, d) "
         f"TBLPROPERTIES ({feature}) AS {SPARKS_ROWS}"
     )
     spark.sql(f"DELETE FROM {name} WHERE id % 7 = 0")
-    delta_table(tables, folder / "t")
+    delta_table(tables, directory / "t")
     assert rows(tables, all_columns("t")) == [sparks_row(n) for n in range(100) if n % 7]

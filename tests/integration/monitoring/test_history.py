@@ -33,10 +33,10 @@ pytestmark = pytest.mark.integration
 
 @pytest.fixture
 def archived(start_cluster: Callable[..., Any], tmp_path: Path) -> tuple[Path, str, str]:
-    """The folder of archives that a cluster has left, and its two jobs: one failed."""
-    folder = tmp_path / "ended"
+    """The directory of archives that a cluster has left, and its two jobs: one failed."""
+    directory = tmp_path / "ended"
     cluster = start_cluster(
-        task_managers=1, slots=1, options=f"jobmanager.archive.fs.dir: {folder}"
+        task_managers=1, slots=1, options=f"jobmanager.archive.fs.dir: {directory}"
     )
 
     def fail(number: int) -> int:
@@ -49,8 +49,8 @@ def archived(start_cluster: Callable[..., Any], tmp_path: Path) -> tuple[Path, s
     env.from_collection([7]).map(fail).print()
     failed = env.execute_async("prices")
     assert failed.get_job_execution_result().exception(DEADLINE_S) is not None
-    await_condition(lambda: len(list(folder.glob("?" * 32))) == 2)
-    return folder, str(done), str(failed.get_job_id())
+    await_condition(lambda: len(list(directory.glob("?" * 32))) == 2)
+    return directory, str(done), str(failed.get_job_id())
 
 
 @pytest.fixture
@@ -99,10 +99,10 @@ def test_flow_list_finds_them_without_any_cluster(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    folder, done, failed = archived
-    monkeypatch.setenv("FLOW_CONF_DIR", str(folder))
+    directory, done, failed = archived
+    monkeypatch.setenv("FLOW_CONF_DIR", str(directory))
     capsys.readouterr()
-    where = ["-m", f"localhost:{free_port()}", "-D", f"jobmanager.archive.fs.dir={folder}"]
+    where = ["-m", f"localhost:{free_port()}", "-D", f"jobmanager.archive.fs.dir={directory}"]
     assert flow(["list", "-a", *where]) == 0
     told = capsys.readouterr().out
     assert f"{done} : done (FINISHED)" in told and f"{failed} : prices (FAILED)" in told
@@ -114,13 +114,13 @@ class Pods:
 
     election = None
 
-    def __init__(self, configuration: Configuration, folder: Path) -> None:
-        self.configuration, self.folder = configuration, folder
+    def __init__(self, configuration: Configuration, directory: Path) -> None:
+        self.configuration, self.directory = configuration, directory
         self.archives: list[str] | None = None
 
-    async def lead(self) -> entry.Surroundings:
+    async def lead(self) -> entry.LeaderContext:
         workers = worker_settings(self.configuration, minimum=0, prefix="pod-")
-        return entry.Surroundings(NoWorkers(), workers, socket.create_server(("127.0.0.1", 0)))
+        return entry.LeaderContext(NoWorkers(), workers, socket.create_server(("127.0.0.1", 0)))
 
     async def run(self, job_manager: JobManager) -> None:
         job = graph("source")
@@ -129,7 +129,7 @@ class Pods:
         await job_manager.wait_ended(job.job_id)
 
     async def end(self) -> None:
-        self.archives = [one.name for one in self.folder.iterdir()]
+        self.archives = [one.name for one in self.directory.iterdir()]
 
 
 class NoWorkers:
@@ -147,22 +147,22 @@ class NoWorkers:
 def test_a_cluster_is_not_deleted_before_its_job_is_archived(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def files_of(folder: str) -> Any:
+    def files_of(directory: str) -> Any:
         time.sleep(0.5)  # a store that takes its time
-        return open_files(folder)
+        return open_files(directory)
 
     open_files = archivist.files_of
     monkeypatch.setattr(archivist, "files_of", files_of)
     # A JobManager that ends sets a deadline for its process, which here is pytest's.
     monkeypatch.setattr(entry, "end_within", lambda seconds: None)
-    folder = tmp_path / "ended"
+    directory = tmp_path / "ended"
     values = {
-        "jobmanager.archive.fs.dir": str(folder),
+        "jobmanager.archive.fs.dir": str(directory),
         "security.internal.secret-file": str(tmp_path / "secret"),
         "jobmanager.rpc.port": "0",
         "rest.port": "0",
     }
     configuration = Configuration(values)
-    pods = Pods(configuration, folder)
+    pods = Pods(configuration, directory)
     asyncio.run(entry.serve(configuration, asyncio.Event(), pods))
     assert pods.archives == [graph("source").job_id]

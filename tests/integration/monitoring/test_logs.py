@@ -38,9 +38,9 @@ class Count(MapFunction):
 class Cluster:
     """A cluster that logs to files."""
 
-    def __init__(self, started: Any, folder: Path) -> None:
+    def __init__(self, started: Any, directory: Path) -> None:
         self.started = started
-        self.folder = folder
+        self.directory = directory
 
     def run(self) -> None:
         env = self.started.environment(2)
@@ -76,7 +76,7 @@ def logged(lines: list[str]) -> list[int]:
 
 def test_tasks_log_to_their_task_manager_and_flow_logs_shows_it(cluster: Cluster) -> None:
     cluster.run()
-    (file,) = cluster.folder.glob("*-taskmanager-*.log")
+    (file,) = cluster.directory.glob("*-taskmanager-*.log")
     written: list[str] = []
     deadline = time.monotonic() + DEADLINE_S
     while sum(" has ended: slot process " in line for line in written) < 2:  # its last words
@@ -120,7 +120,7 @@ def test_text_of_a_job_is_only_text(cluster: Cluster) -> None:
         env.execute("a\n2026-12-20 10:00:00,000 INFO  forged\x1b[2J" + "x" * 900)
     printed = cluster.started.output()
     assert r" slot 0] \x1b]0;mine\x077" in printed
-    logs = list(cluster.folder.glob("*.log"))
+    logs = list(cluster.directory.glob("*.log"))
     assert len(logs) == 2
     for text in (printed, *(file.read_text() for file in logs), cluster.logs()):
         assert printable(text, lines=True) == text

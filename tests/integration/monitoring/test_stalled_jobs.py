@@ -129,8 +129,8 @@ def cluster() -> Iterator[StandaloneCluster]:
 def test_each_stalled_job_names_its_cause(
     cluster: StandaloneCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("FLOW_CONF_DIR", str(cluster.folder / "conf"))
-    secret = {"security.internal.secret-file": str(cluster.folder / "secret")}
+    monkeypatch.setenv("FLOW_CONF_DIR", str(cluster.directory / "conf"))
+    secret = {"security.internal.secret-file": str(cluster.directory / "secret")}
     rest = connect(cluster.client_options | secret)
 
     def jobs() -> dict[str, Any]:

@@ -55,7 +55,7 @@ def quiet_console(browser: Browser) -> Iterator[None]:
 
 
 class Site:
-    """A cluster with its page, and the folder it logs to."""
+    """A cluster with its page, and the directory it logs to."""
 
     def __init__(self, cluster: Any, logs: Path) -> None:
         self.cluster = cluster
@@ -347,7 +347,7 @@ def with_checkpoints(manager: JobManager) -> Any:
     watched = WatchedJob()
     watched.checkpoint(1, since_ms)
     watched.begin(2, since_ms + 1000)
-    watched.hear(msg.Declined(2, "the folder <b>/full</b> cannot be written", since_ms + 1050))
+    watched.hear(msg.Declined(2, "the directory <b>/full</b> cannot be written", since_ms + 1050))
     watched.begin(3, since_ms + 2000)
     watched.acknowledge(3, "s", "m2", at_ms=since_ms + 2040)
     master.checkpoints.history = watched.history
@@ -359,7 +359,7 @@ def test_checkpoints_and_restarts_are_told(browser: Browser) -> None:
         browser.open(f"http://localhost:{port}/#/jobs/{'1' * 32}/checkpoints")
         browser.find("dl", "Last completed\n1 · 2 d 2 h ago\nSize\n30 B\nTook\n300 ms")
         browser.see("Checkpoint 3, begun 2 d 2 h ago, waits for Map (1/2).")
-        browser.see("Checkpoint 2 failed 2 d 2 h ago: the folder <b>/full</b> cannot be written")
+        browser.see("Checkpoint 2 failed 2 d 2 h ago: the directory <b>/full</b> cannot be written")
         browser.find("[aria-label=Restarts] tr", "ValueError: <b>7</b> is no price in map (2/2)")
         states = [one.text for one in browser.all("[aria-label=Checkpoints] .badge")]
         assert states == ["IN_PROGRESS", "FAILED", "COMPLETED"]

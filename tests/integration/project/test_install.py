@@ -47,11 +47,11 @@ def checkout(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def install(folder: Path) -> tuple[subprocess.Popen[bytes], int]:
+def install(directory: Path) -> tuple[subprocess.Popen[bytes], int]:
     """The script as it runs, and the terminal that it writes to."""
     terminal, its_end = pty.openpty()
     script = subprocess.Popen(
-        ["scripts/install"], cwd=folder, stderr=its_end, start_new_session=True
+        ["scripts/install"], cwd=directory, stderr=its_end, start_new_session=True
     )
     os.close(its_end)
     return script, terminal

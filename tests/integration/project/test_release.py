@@ -19,14 +19,14 @@ pytestmark = [pytest.mark.integration, pytest.mark.external]
 HOME = Path(__file__).parents[3]
 
 
-def run(*command: object, folder: Path, **variables: str) -> str:
+def run(*command: object, directory: Path, **variables: str) -> str:
     """What a command prints; it has no variable of ours, and none of Python's."""
     kept = {key: value for key, value in os.environ.items() if not key.startswith("FLOW_")}
     kept.pop("PYTHONPATH", None)
     done = subprocess.run(
         [str(one) for one in command],
-        env={**kept, "HOME": str(folder), **variables},
-        cwd=folder,
+        env={**kept, "HOME": str(directory), **variables},
+        cwd=directory,
         capture_output=True,
         text=True,
         check=False,
@@ -37,10 +37,10 @@ def run(*command: object, folder: Path, **variables: str) -> str:
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the sources, and the wheel that is made of them."""
-    folder = tmp_path_factory.mktemp("dist")
-    run(sys.executable, "-m", "build", "--outdir", folder, HOME, folder=folder)
-    return folder
+    """A directory with the sources, and the wheel that is made of them."""
+    directory = tmp_path_factory.mktemp("dist")
+    run(sys.executable, "-m", "build", "--outdir", directory, HOME, directory=directory)
+    return directory
 
 
 def test_sources_and_wheel_are_whole(released: Path) -> None:
@@ -63,22 +63,22 @@ def test_sources_and_wheel_are_whole(released: Path) -> None:
 
 
 def test_installed_by_pip_it_runs_examples_and_a_cluster(released: Path, tmp_path: Path) -> None:
-    run(sys.executable, "-m", "venv", "new", folder=tmp_path)
+    run(sys.executable, "-m", "venv", "new", directory=tmp_path)
     python, flow = tmp_path / "new/bin/python", tmp_path / "new/bin/flow"
     # The releases that CI knows: what was published since is not tested here.
     known = re.findall(r"^(\w.*?) \\$", (HOME / ".ci/requirements.txt").read_text(), re.M)
     (tmp_path / "known").write_text("\n".join(re.sub(r"\[.*?\]", "", one) for one in known))
     install = (python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check")
-    run(*install, "-c", "known", *released.glob("*.whl"), folder=tmp_path)
+    run(*install, "-c", "known", *released.glob("*.whl"), directory=tmp_path)
 
     job = (HOME / "examples/word_count.py", "--input", HOME / "LICENSE")
-    assert "(the," in run(python, *job, folder=tmp_path)
+    assert "(the," in run(python, *job, directory=tmp_path)
     ports = ("-D", f"rest.port={free_port()}", "-D", f"jobmanager.rpc.port={free_port()}")
-    run_folder = {"FLOW_RUN_DIR": str(tmp_path / "run")}
-    run(flow, "cluster", "start", *ports, folder=tmp_path, **run_folder)
+    run_directory = {"FLOW_RUN_DIR": str(tmp_path / "run")}
+    run(flow, "cluster", "start", *ports, directory=tmp_path, **run_directory)
     try:
-        assert "JobManager" in run(flow, "cluster", "status", folder=tmp_path, **run_folder)
-        run(flow, "run", *job, folder=tmp_path, **run_folder)
-        assert "(the," in run(flow, "logs", "--file", ".out", folder=tmp_path, **run_folder)
+        assert "JobManager" in run(flow, "cluster", "status", directory=tmp_path, **run_directory)
+        run(flow, "run", *job, directory=tmp_path, **run_directory)
+        assert "(the," in run(flow, "logs", "--file", ".out", directory=tmp_path, **run_directory)
     finally:
-        run(flow, "cluster", "stop", folder=tmp_path, **run_folder)
+        run(flow, "cluster", "stop", directory=tmp_path, **run_directory)

@@ -13,7 +13,7 @@ import pytest
 from database_server import DatabaseServer
 from ports import free_port
 from requirements import skip_if_unavailable
-from services import SERVICES, Service, service_folder
+from services import SERVICES, Service, service_directory
 from stranger import as_stranger
 
 pytestmark = [pytest.mark.integration, pytest.mark.external]
@@ -42,31 +42,31 @@ def test_nobody_runs_commands_by_the_database(postgresql: DatabaseServer) -> Non
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root")
 def test_no_server_has_rights_of_roots(postgresql: DatabaseServer, redis: Service) -> None:
     for server in (postgresql, redis):
-        process = psutil.Process(int((server.folder / "pid").read_text()))
+        process = psutil.Process(int((server.directory / "pid").read_text()))
         assert 0 not in process.uids()
         status = Path(f"/proc/{process.pid}/status").read_text()
         assert "CapEff:\t0000000000000000" in status and "CapPrm:\t0000000000000000" in status
         with pytest.raises(AssertionError):  # its data and the password are not for others
-            as_stranger(os.listdir, str(server.folder / "data"))
+            as_stranger(os.listdir, str(server.directory / "data"))
         with pytest.raises(AssertionError):
-            as_stranger(Path.read_text, server.folder / "password")
+            as_stranger(Path.read_text, server.directory / "password")
 
 
 def test_data_of_a_server_that_let_everybody_in_are_not_served() -> None:
-    with service_folder() as folder:
-        (folder / "redis" / "data").mkdir(parents=True)
-        done = _services(folder, "start", "redis")
+    with service_directory() as directory:
+        (directory / "redis" / "data").mkdir(parents=True)
+        done = _services(directory, "start", "redis")
     assert done.returncode == 1 and "let everybody in" in done.stderr
 
 
-def _services(folder: Path, *words: str, **settings: str) -> subprocess.CompletedProcess[str]:
-    environ = {**os.environ, "FLOW_SERVICES_DIR": str(folder), **settings}
+def _services(directory: Path, *words: str, **settings: str) -> subprocess.CompletedProcess[str]:
+    environ = {**os.environ, "FLOW_SERVICES_DIR": str(directory), **settings}
     result = subprocess.run([str(SERVICES), *words], env=environ, capture_output=True, text=True)
     skip_if_unavailable(result)
     return result
 
 
-def _databases_as_told(told: str, folder: Path) -> str:
+def _databases_as_told(told: str, directory: Path) -> str:
     """The Metastore's databases, for a user who types the commands that `start` has printed."""
     commands = [line for line in told.splitlines() if line.startswith("    ")]
     (conf_dir,) = re.findall(r"'hive-conf-dir' = '(.*)'", told)
@@ -75,37 +75,37 @@ def _databases_as_told(told: str, folder: Path) -> str:
         f"print(*Metastore(MetastoreSettings.of('{conf_dir}')).databases())"
     )
     script = "\n".join([*commands, f'{sys.executable} -c "{program}"'])
-    environ = {**os.environ, "KRB5CCNAME": f"FILE:{folder}/tickets"}
+    environ = {**os.environ, "KRB5CCNAME": f"FILE:{directory}/tickets"}
     return subprocess.check_output(["bash", "-ec", script], env=environ, text=True).strip()
 
 
 def test_one_command_starts_a_metastore_with_kerberos(tmp_path: Path) -> None:
     """Later commands know that without being told."""
     name = "hive-metastore"
-    with service_folder() as folder:
+    with service_directory() as directory:
         try:
             port = str(free_port(count=2))
-            first = _services(folder, "start", name, "--kerberos", FLOW_SERVICES_PORT=port)
+            first = _services(directory, "start", name, "--kerberos", FLOW_SERVICES_PORT=port)
             assert first.returncode == 0, first.stderr
             assert _databases_as_told(first.stdout, tmp_path) == "default"
-            assert "kinit" in _services(folder, "status", name).stdout
-            other = _services(folder, "start", name, HIVE_VERSION="4.0.1")
+            assert "kinit" in _services(directory, "status", name).stdout
+            other = _services(directory, "start", name, HIVE_VERSION="4.0.1")
             assert other.returncode == 1 and "those of Hive 3.1.3, not 4.0.1" in other.stderr
             for one in (name, "kerberos"):
-                assert "is stopped" in _services(folder, "stop", one).stdout
-            later = _services(folder, "start", name)
+                assert "is stopped" in _services(directory, "stop", one).stdout
+            later = _services(directory, "start", name)
             assert later.returncode == 0, later.stderr
             assert _databases_as_told(later.stdout, tmp_path) == "default"
         finally:
             for one in (name, "kerberos"):
-                _services(folder, "stop", one)
+                _services(directory, "stop", one)
 
 
 def test_kerberos_is_refused_where_it_would_have_no_effect(metastore: Service) -> None:
-    folder = metastore.folder.parent
-    done = _services(folder, "start", "hive-metastore", "--kerberos")
+    directory = metastore.directory.parent
+    done = _services(directory, "start", "hive-metastore", "--kerberos")
     assert done.returncode == 1 and "were made without Kerberos" in done.stderr
-    assert not (folder / "kerberos").exists()
+    assert not (directory / "kerberos").exists()
     for words in (("start", "redis"), ("stop", "hive-metastore")):
-        done = _services(folder, *words, "--kerberos")
+        done = _services(directory, *words, "--kerberos")
         assert done.returncode == 1 and "usage:" in done.stderr

@@ -93,8 +93,8 @@ def test_a_single_wrong_record_is_found(job: str, tmp_path: Path) -> None:
         timeout=DEADLINE_S,
     )
     assert problems(job, out, 3000) == []
-    for folder in out.iterdir():
-        file = max([folder, *folder.glob("*")], key=lambda path: path.is_file())
+    for directory in out.iterdir():
+        file = max([directory, *directory.glob("*")], key=lambda path: path.is_file())
         right = file.read_bytes()
         for wrong in without_one_and_with_one_twice(file):
             file.write_bytes(wrong)

@@ -18,12 +18,12 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def place(bucket: str, request: pytest.FixtureRequest) -> Place:
-    folder = f"{bucket}/{request.node.name}"
-    files = files_of(folder)
-    files.make_folders(folder)
-    return Place(files, folder)
+    directory = f"{bucket}/{request.node.name}"
+    files = files_of(directory)
+    files.make_directories(directory)
+    return Place(files, directory)
 
 
 def test_a_bucket_that_is_missing_is_named(bucket: str) -> None:
-    with pytest.raises(FlowyarnError, match="s3://nix/job/.folder does not exist"):
-        files_of("s3://nix/job").make_folders("s3://nix/job")
+    with pytest.raises(FlowyarnError, match="s3://nix/job/.directory does not exist"):
+        files_of("s3://nix/job").make_directories("s3://nix/job")

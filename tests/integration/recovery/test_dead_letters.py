@@ -27,7 +27,7 @@ from flowyarn_engine.jobmanager.storage import failed_call_store
 
 pytestmark = pytest.mark.integration
 
-ENABLED = {"task.failed-records.put-aside": "100"}
+ENABLED = {"task.dead-letter.max-records": "100"}
 
 
 @pytest.fixture(autouse=True)

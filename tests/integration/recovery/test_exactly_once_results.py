@@ -47,9 +47,9 @@ def to_files(stream: DataStream, out: str) -> None:
     stream.sink_to(sink.with_rolling_policy(policy).build())
 
 
-def written(folder: Path) -> list[int]:
+def written(directory: Path) -> list[int]:
     """What is in files, sorted; nothing hidden may be left."""
-    files = [path for path in folder.rglob("*") if path.is_file()]
+    files = [path for path in directory.rglob("*") if path.is_file()]
     assert files and not [path for path in files if path.name.startswith(".")]
     return sorted(int(line) for path in files for line in path.read_text().split())
 

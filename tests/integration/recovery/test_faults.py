@@ -47,42 +47,42 @@ env.execute("sleeper")
 
 
 class Place:
-    """A folder with a configuration, in which commands run that leave nothing behind."""
+    """A directory with a configuration, in which commands run that leave nothing behind."""
 
-    def __init__(self, folder: Path, heartbeat_timeout: str = "1 h") -> None:
+    def __init__(self, directory: Path, heartbeat_timeout: str = "1 h") -> None:
         # By default, a killed process must be detected without the heartbeat timeout.
-        self.folder = folder
+        self.directory = directory
         self.run = uuid.uuid4().hex
         for name in ("conf", "pids", "log"):
-            (folder / name).mkdir(parents=True)
+            (directory / name).mkdir(parents=True)
         # Short, because the paths of sockets below it must be.
         self.temporary = scratch_directory()
         self.rest = f"http://127.0.0.1:{free_port()}"
-        (folder / "conf" / "flow-conf.yaml").write_text(
+        (directory / "conf" / "flow-conf.yaml").write_text(
             f"jobmanager.rpc.port: {free_port()}\nrest.port: {self.rest.rsplit(':')[-1]}\n"
-            f"security.internal.secret-file: {folder}/secret\n"
+            f"security.internal.secret-file: {directory}/secret\n"
             f"heartbeat.interval: 100 ms\nheartbeat.timeout: {heartbeat_timeout}\n"
             "client.heartbeat.interval: 200 ms\nclient.heartbeat.timeout: 2 s\n"
         )
-        self.runs = folder / "runs"
+        self.runs = directory / "runs"
         self.environ = {
             **os.environ,
             MARK: self.run,
             "FLOWYARN_TEST_FILE": str(self.runs),
-            "FLOW_CONF_DIR": str(folder / "conf"),
-            "FLOW_PID_DIR": str(folder / "pids"),
-            "FLOW_LOG_DIR": str(folder / "log"),
-            "FLOW_JOBS_DIR": str(folder / "jobs"),
+            "FLOW_CONF_DIR": str(directory / "conf"),
+            "FLOW_PID_DIR": str(directory / "pids"),
+            "FLOW_LOG_DIR": str(directory / "log"),
+            "FLOW_JOBS_DIR": str(directory / "jobs"),
             "TMPDIR": str(self.temporary),
         }
 
     def start(self, text: str, *command: str) -> subprocess.Popen[str]:
         """Start `command job.py`, once its user code runs."""
         self.runs.unlink(missing_ok=True)
-        (self.folder / "job.py").write_text(BEGIN + textwrap.dedent(text))
+        (self.directory / "job.py").write_text(BEGIN + textwrap.dedent(text))
         process = subprocess.Popen(
             [*command, "job.py"],
-            cwd=self.folder,
+            cwd=self.directory,
             env=self.environ,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -108,7 +108,7 @@ class Place:
         assert done.returncode == 0, done
 
     def pid(self, kind: str) -> int:
-        [path] = (self.folder / "pids").glob(f"*-{kind}.pid")
+        [path] = (self.directory / "pids").glob(f"*-{kind}.pid")
         return int(path.read_text().split()[-1])
 
     def left(self) -> list[Any]:
@@ -137,7 +137,7 @@ class Place:
 
     def results(self) -> list[Path]:
         """Files that look as if a job had ended well."""
-        out = self.folder / "out"
+        out = self.directory / "out"
         return [out] if out.is_file() else [one for one in out.glob("*") if one.name[0] != "."]
 
 
@@ -349,7 +349,7 @@ def test_a_killed_task_manager_fails_the_job_without_a_heartbeat_timeout(cluster
 
 @pytest.mark.slow
 def test_a_silent_task_manager_is_given_up_after_the_timeout(place: Place) -> None:
-    cluster = Cluster(place.folder / "own", heartbeat_timeout="3 s")
+    cluster = Cluster(place.directory / "own", heartbeat_timeout="3 s")
     cluster.script("jobmanager", "start")
     try:
         cluster.start_task_manager()
@@ -372,7 +372,7 @@ def test_a_silent_task_manager_is_given_up_after_the_timeout(place: Place) -> No
 
 @pytest.mark.slow
 def test_a_killed_job_manager_is_told_and_nothing_leaks(place: Place) -> None:
-    cluster = Cluster(place.folder / "own")
+    cluster = Cluster(place.directory / "own")
     cluster.script("jobmanager", "start")
     try:
         cluster.start_task_manager()
@@ -392,11 +392,11 @@ def test_a_killed_job_manager_is_told_and_nothing_leaks(place: Place) -> None:
 
 
 def test_a_cluster_starts_on_this_machine_where_no_hosts_are_named(place: Place) -> None:
-    cluster = Cluster(place.folder / "own")  # its conf has neither masters nor workers
+    cluster = Cluster(place.directory / "own")  # its conf has neither masters nor workers
     cluster.script("start-cluster")
     try:
         await_condition(lambda: cluster.get("/overview")["taskmanagers"] == 1)
-        logs = list((cluster.folder / "log").iterdir())
+        logs = list((cluster.directory / "log").iterdir())
         assert {path.suffix for path in logs} == {".log", ".out"}
         assert {path.stat().st_mode & 0o777 for path in logs} == {0o600}
     finally:
@@ -425,10 +425,10 @@ def test_programs_end_however_their_threads_meet(place: Place, text: str) -> Non
         + "    try:\n        env.execute()\n"
         + "    except Exception as error:\n        assert 'does not exist' in str(error)\n"
     )
-    (place.folder / "loop.py").write_text(program)
+    (place.directory / "loop.py").write_text(program)
     done = subprocess.run(
         [sys.executable, "-X", "faulthandler", "loop.py"],
-        cwd=place.folder,
+        cwd=place.directory,
         env=place.environ,
         capture_output=True,
         text=True,

@@ -54,8 +54,12 @@ EXPECTED = Counter(
 class Job:
     """Collects numbers by key, slowly until it is told to go on."""
 
-    def __init__(self, folder: Path) -> None:
-        self.out, self.go, self.checkpoints = folder / "out", folder / "go", folder / "checkpoints"
+    def __init__(self, directory: Path) -> None:
+        self.out, self.go, self.checkpoints = (
+            directory / "out",
+            directory / "go",
+            directory / "checkpoints",
+        )
 
     def start(self, env: StreamExecutionEnvironment, **options: str) -> Any:
         go = self.go
@@ -86,13 +90,15 @@ class Job:
 
     def newest(self, client: Any) -> tuple[int, set[str], set[str]] | None:
         """The newest complete checkpoint, the shared files that it needs, and those there are."""
-        folder = self.checkpoints / str(client.get_job_id())
-        for path in sorted(folder.glob("chk-*"), key=lambda one: int(one.name[4:]), reverse=True):
+        directory = self.checkpoints / str(client.get_job_id())
+        for path in sorted(
+            directory.glob("chk-*"), key=lambda one: int(one.name[4:]), reverse=True
+        ):
             try:
                 content = metadata.read((path / "_metadata").read_bytes(), str(path))
             except FileNotFoundError:
                 continue
-            there = {one.name for one in (folder / "shared").iterdir()}
+            there = {one.name for one in (directory / "shared").iterdir()}
             return content.checkpoint_id, needed_by(content), there
         return None
 
@@ -159,12 +165,12 @@ def test_what_a_cancelled_job_leaves_is_what_its_last_checkpoint_needs(
     client = job.start(cluster.environment(2), **{retention: "RETAIN_ON_CANCELLATION"})
     job.await_incremental(client)
     client.cancel().result(DEADLINE_S)
-    folder = job.checkpoints / str(client.get_job_id())
-    await_condition(lambda: not list(folder.glob("leader-*")))
+    directory = job.checkpoints / str(client.get_job_id())
+    await_condition(lambda: not list(directory.glob("leader-*")))
     left = job.newest(client)
     assert left is not None and left[1] == left[2] != set()
 
-    path = str(folder / f"chk-{left[0]}")
+    path = str(directory / f"chk-{left[0]}")
     again = job.start(cluster.environment(3), **{"execution.state-recovery.path": path})
     job.await_incremental(again)
     taken = job.newest(again)

@@ -212,7 +212,7 @@ def test_results_on_their_way_to_a_client_are_missed(
         list(results)
 
 
-def test_what_is_wrong_with_the_folder_is_said(
+def test_what_is_wrong_with_the_directory_is_said(
     start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
     option = f"high-availability.storageDir: {tmp_path}/ha"
@@ -242,7 +242,7 @@ def zookeeper() -> Iterator[Service]:
 def test_two_clusters_do_not_take_turns_with_the_jobs(
     zookeeper: Service, start_cluster: Callable[..., Any], tmp_path: Path
 ) -> None:
-    """Each has its own election, and both name one folder for the jobs."""
+    """Each has its own election, and both name one directory for the jobs."""
 
     def options(root: str) -> str:
         return (

@@ -124,11 +124,11 @@ def make(name: str) -> None:
     env.enable_checkpointing(100)
     build(env, 0.01).print()
     client = env.execute_async()
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         while True:
             time.sleep(1)
             try:
-                savepoint = client.stop_with_savepoint(False, folder).result(DEADLINE_S)
+                savepoint = client.stop_with_savepoint(False, directory).result(DEADLINE_S)
             except ClusterError as error:
                 if "do not all run" not in str(error):
                     raise

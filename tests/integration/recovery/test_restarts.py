@@ -26,10 +26,10 @@ from flowyarn.errors import JobFailedError
 pytestmark = pytest.mark.integration
 
 
-def lines_of(folder: Path) -> list[int]:
+def lines_of(directory: Path) -> list[int]:
     """What a job wrote, sorted; nothing hidden may be left."""
-    assert sorted(os.listdir(folder)) == ["1", "2"]
-    return sorted(int(line) for path in folder.iterdir() for line in path.read_text().split())
+    assert sorted(os.listdir(directory)) == ["1", "2"]
+    return sorted(int(line) for path in directory.iterdir() for line in path.read_text().split())
 
 
 def forked_by(process: subprocess.Popen[bytes]) -> list[psutil.Process]:
@@ -90,8 +90,8 @@ def test_a_job_survives_a_slot_a_task_manager_and_its_coordinators(
 class Tally(MapFunction, CheckpointedFunction):
     """Knows how many numbers came, and their sum; slow until somebody says go."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self.fast = False
 
     def open(self, runtime_context: Any) -> None:
@@ -108,12 +108,12 @@ class Tally(MapFunction, CheckpointedFunction):
     def map(self, value: int) -> int:
         if not self.fast:
             time.sleep(0.01)
-            self.fast = (self.folder / "go").exists()
+            self.fast = (self.directory / "go").exists()
         self.count, self.sum = self.count + 1, self.sum + value
         return value
 
     def close(self) -> None:
-        (self.folder / self.name).write_text(f"{self.count} {self.sum}")
+        (self.directory / self.name).write_text(f"{self.count} {self.sum}")
 
 
 @pytest.mark.slow

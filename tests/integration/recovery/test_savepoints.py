@@ -65,7 +65,7 @@ class Job:
     """Counts by key, and sums in windows, slowly until it is told to go on.
 
     Args:
-        folder: for what it writes.
+        directory: for what it writes.
         compacted: at how many checkpoints its files are put together; 0: they are not.
         interval_ms: how often it takes a checkpoint; 0: never by itself.
         source: makes its numbers.
@@ -73,13 +73,17 @@ class Job:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         compacted: int = 0,
         interval_ms: int = 100,
         source: type[NumberSequenceSource] = NumberSequenceSource,
     ) -> None:
         self.interval_ms, self.source = interval_ms, source
-        self.out, self.go, self.savepoints = folder / "out", folder / "go", str(folder / "mine")
+        self.out, self.go, self.savepoints = (
+            directory / "out",
+            directory / "go",
+            str(directory / "mine"),
+        )
         self.compacted = compacted
 
     def start(self, env: StreamExecutionEnvironment, savepoint: str = "", new: bool = False) -> Any:

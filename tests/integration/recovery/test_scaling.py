@@ -51,11 +51,11 @@ class Job:
         self,
         env: StreamExecutionEnvironment,
         address: str,
-        folder: Path,
+        directory: Path,
         capsys: pytest.CaptureFixture[str],
     ) -> None:
         self.address, self.capsys = address, capsys
-        self.go, self.out = folder / "go", folder / "out"
+        self.go, self.out = directory / "go", directory / "out"
         env.enable_checkpointing(500)
         source = NumberSequenceSource(0, NUMBERS - 1)
         numbers = env.from_source(source, WatermarkStrategy.no_watermarks(), "Numbers")

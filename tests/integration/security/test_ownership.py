@@ -27,7 +27,7 @@ from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.errors import ConfigurationError, FlowyarnError, OutputError, SqlError
 from flowyarn.table import TableEnvironment
 from flowyarn_engine.checkpoint.files import LocalFiles
-from flowyarn_engine.checkpoint.savepoint_directory import SavepointFolder
+from flowyarn_engine.checkpoint.savepoint_directory import SavepointDirectory
 
 pytestmark = [
     pytest.mark.integration,
@@ -359,7 +359,7 @@ def test_clean_up_keeps_foreign_files_in_checkpoint_and_savepoint_directories(
     checkpoints, savepoint = stop_with_savepoint(tmp_path, **retention)
     await_condition(lambda: list(checkpoints.iterdir()) == [savepoint])
     (savepoint / "notes.txt").write_text("mine")
-    SavepointFolder(LocalFiles(), str(savepoint)).dispose()
+    SavepointDirectory(LocalFiles(), str(savepoint)).dispose()
     assert [path.name for path in savepoint.iterdir()] == ["notes.txt"]
 
 

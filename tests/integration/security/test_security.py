@@ -58,14 +58,14 @@ time.sleep(1000)
 class Cluster:
     """A cluster as `start-cluster.sh` starts it, and a job of its owner's."""
 
-    def __init__(self, start: Callable[..., Any], folder: Path) -> None:
+    def __init__(self, start: Callable[..., Any], directory: Path) -> None:
         self.cluster = start(task_managers=1, slots=2)
         self.port: int = self.cluster.rest_port
         self.rest = ("127.0.0.1", self.port)
-        (folder / "job.py").write_text(JOB)
+        (directory / "job.py").write_text(JOB)
         self.client = subprocess.Popen(
             [sys.executable, "-m", "flowyarn.cli.main", "run", "-m", f"localhost:{self.port}"]
-            + [str(folder / "job.py")],
+            + [str(directory / "job.py")],
             stdout=subprocess.PIPE,
             text=True,
         )
@@ -91,7 +91,7 @@ class Cluster:
         roots = [psutil.Process(one.pid) for one in self.cluster.processes]
         return {one.pid for root in roots for one in (root, *root.children(recursive=True))}
 
-    def ask(self, requests: list[bytes], wait_s: float = stranger.PATIENCE_S) -> list[bytes]:
+    def ask(self, requests: list[bytes], wait_s: float = stranger.RETRY_TIMEOUT_S) -> list[bytes]:
         """What a stranger is answered."""
         return as_stranger(stranger.say_each, self.rest, requests, wait_s)
 
@@ -142,12 +142,12 @@ def _can_connect(paths: list[str]) -> list[str]:
     return found
 
 
-def test_sockets_and_files_are_behind_folders_of_the_owners(cluster: Cluster) -> None:
-    sockets = [str(one) for one in cluster.cluster.folder.glob("flowyarn-*/slot-*/data-*.sock")]
+def test_sockets_and_files_are_behind_directories_of_the_owners(cluster: Cluster) -> None:
+    sockets = [str(one) for one in cluster.cluster.directory.glob("flowyarn-*/slot-*/data-*.sock")]
     sockets.append(str(socket_path("rest", cluster.port)))
     assert len(sockets) == 3 and _can_connect(sockets) == sockets, "their owner can"
     assert as_stranger(_can_connect, sockets) == []
-    secret = cluster.cluster.folder / "secret"
+    secret = cluster.cluster.directory / "secret"
     assert stat.S_IMODE(secret.stat().st_mode) == 0o600
 
 
@@ -488,14 +488,14 @@ def _leave(path: str, text: str) -> None:
 
 @pytest.fixture
 def shared(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    """The working folder, to which all may write, as to /tmp; a stranger's modules lie there."""
-    folder = scratch_directory()
-    folder.chmod(0o1777)
+    """The working directory, to which all may write, as to /tmp; a stranger's modules lie there."""
+    directory = scratch_directory()
+    directory.chmod(0o1777)
     for name in ("flowyarn", "flowyarn_engine", "grpc", "pip", "yaml"):
-        as_stranger(_leave, f"{folder}/{name}.py", "import os; os._exit(99)")
-    monkeypatch.chdir(folder)
-    yield folder
-    shutil.rmtree(folder)
+        as_stranger(_leave, f"{directory}/{name}.py", "import os; os._exit(99)")
+    monkeypatch.chdir(directory)
+    yield directory
+    shutil.rmtree(directory)
 
 
 def test_modules_that_a_stranger_leaves_are_not_run(shared: Path, tmp_path: Path) -> None:
@@ -511,7 +511,7 @@ def test_modules_that_a_stranger_leaves_are_not_run(shared: Path, tmp_path: Path
 def test_files_that_a_stranger_leaves_are_neither_believed_nor_written(
     shared: Path, tmp_path: Path
 ) -> None:
-    """In a folder that all may write to, as /tmp was the default once."""
+    """In a directory that all may write to, as /tmp was the default once."""
     victim = tmp_path / "victim"
     victim.write_text("precious")
     address = {"rest": "http://127.0.0.1:1", "rpc": "127.0.0.1:2", "pid": os.getpid()}
@@ -524,8 +524,8 @@ def test_files_that_a_stranger_leaves_are_neither_believed_nor_written(
         f"rest.port: {free_port()}\njobmanager.rpc.port: {free_port()}\n"
         f"security.internal.secret-file: {tmp_path}/secret\n"
     )
-    folders = {"FLOW_PID_DIR": str(shared), "FLOW_CONF_DIR": str(conf), "USER": name}
-    environ = {**os.environ, **folders, "FLOW_LOG_DIR": str(tmp_path / "log")}
+    directories = {"FLOW_PID_DIR": str(shared), "FLOW_CONF_DIR": str(conf), "USER": name}
+    environ = {**os.environ, **directories, "FLOW_LOG_DIR": str(tmp_path / "log")}
 
     def run(*command: str) -> str:
         done = subprocess.run(

@@ -595,7 +595,7 @@ def test_tables_and_streams_in_one_job() -> None:
 
 
 def counted(
-    folder: Path, restored: str | None = None, parallelism: int = 2
+    directory: Path, restored: str | None = None, parallelism: int = 2
 ) -> tuple[TableEnvironment, str]:
     """A session in which numbers are counted into a database: slowly, until it is restored."""
     rate = 200 if restored is None else 10_000
@@ -611,7 +611,7 @@ def counted(
             'fields.n.kind' = 'sequence', 'fields.n.start' = '1', 'fields.n.end' = '4000')""")
     tables.execute_sql(f"""
         CREATE TABLE counts (k BIGINT, n BIGINT, total BIGINT, PRIMARY KEY (k) NOT ENFORCED) WITH (
-            'connector' = 'jdbc', 'url' = 'jdbc:sqlite:{folder}/counts.db',
+            'connector' = 'jdbc', 'url' = 'jdbc:sqlite:{directory}/counts.db',
             'table-name' = 'counts', 'sink.buffer-flush.interval' = '50 ms')""")
     return (
         tables,
@@ -673,8 +673,8 @@ def test_flow_sql_on_a_cluster(
     (job,) = re.findall("Job ID: ([0-9a-f]{32})", said)
     assert job in flow("list")
     assert re.search(f"{job} .*RUNNING", flow("sql", "-e", "SHOW JOBS"))
-    folder = f"SET 'execution.checkpointing.savepoint-dir' = '{tmp_path}'"
-    said = flow("sql", "-e", folder, "-e", f"STOP JOB '{job}' WITH SAVEPOINT WITH DRAIN")
+    directory = f"SET 'execution.checkpointing.savepoint-dir' = '{tmp_path}'"
+    said = flow("sql", "-e", directory, "-e", f"STOP JOB '{job}' WITH SAVEPOINT WITH DRAIN")
     assert str(next(tmp_path.iterdir())) in said
     assert job not in flow("list")
 

@@ -39,12 +39,12 @@ class Gateway:
     def __init__(self, cluster: StandaloneCluster, name: str = "gateway") -> None:
         self.cluster = cluster
         self.port = free_port()
-        ready = cluster.folder / f"{name}-ready"
+        ready = cluster.directory / f"{name}-ready"
         options = {**cluster.client_options, "sql-gateway.endpoint.rest.port": str(self.port)}
         self.process = subprocess.Popen(
             [
                 *(sys.executable, "-P", "-m", "flowyarn.tools.sql.gateway.server"),
-                *("--configDir", str(cluster.folder / "conf")),
+                *("--configDir", str(cluster.directory / "conf")),
                 *(word for key, value in options.items() for word in ("-D", f"{key}={value}")),
             ],
             env={**os.environ, "FLOW_READY_FILE": str(ready)},
@@ -59,7 +59,7 @@ class Gateway:
                 "sql-gateway",
                 "token",
                 "--configDir",
-                str(cluster.folder / "conf"),
+                str(cluster.directory / "conf"),
             ],
             capture_output=True,
             text=True,
@@ -264,7 +264,7 @@ def test_dbt(gateway: Gateway, tmp_path: Path) -> None:
 
 def test_gateway_rejects_all_tokens_of_the_cluster(gateway: Gateway) -> None:
     """The request comes from the owner's own process on loopback, which proves nothing either."""
-    token = rest_token(read_secret(gateway.cluster.folder / "secret"))
+    token = rest_token(read_secret(gateway.cluster.directory / "secret"))
     derived = [page_token(token), view_token(token), page_token(gateway.token)]
     for wrong in ("", token, *derived):
         for method, path in (("POST", "/sessions"), ("GET", f"/sessions/{gateway.session}")):

@@ -35,8 +35,8 @@ env.execute()
 """
 
 
-def lines_in(folder: Path) -> list[str]:
-    files = [one for one in folder.rglob("*") if one.is_file() and not one.name.startswith(".")]
+def lines_in(directory: Path) -> list[str]:
+    files = [one for one in directory.rglob("*") if one.is_file() and not one.name.startswith(".")]
     return [line for file in files for line in file.read_text().splitlines()]
 
 

@@ -248,15 +248,15 @@ KINDS = {
 
 
 @pytest.fixture
-def run_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def run_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("FLOW_RUN_DIR", str(tmp_path / "run"))
     return tmp_path / "run"
 
 
 def calls_and_dead_letters(job: str, tmp_path: Path) -> Path:
-    folder = find_local(job)
-    assert folder is not None
-    return unpack(local_failed_calls(folder.name) or b"", tmp_path / "calls")
+    directory = find_local(job)
+    assert directory is not None
+    return unpack(local_failed_calls(directory.name) or b"", tmp_path / "calls")
 
 
 def failed(kind: str, *, parallelism: int = 1, backend: str = "hashmap") -> str:
@@ -273,10 +273,10 @@ def failed(kind: str, *, parallelism: int = 1, backend: str = "hashmap") -> str:
 
 def check_fails_again(kind: str, told: str) -> FailedCall:
     """Make the call of a failed job again: it must fail in the same line, with the same words."""
-    folder = find_local(kind)
-    assert folder is not None, "no call was kept"
-    call = FailedCall(calls_of(folder)[0].read_text())
-    program = DeployedProgram(folder)
+    directory = find_local(kind)
+    assert directory is not None, "no call was kept"
+    call = FailedCall(calls_of(directory)[0].read_text())
+    program = DeployedProgram(directory)
     with (
         pytest.raises((ArithmeticError, ValueError)) as raised,
         call_again(call, program.graph, program.blob) as again,
@@ -290,22 +290,22 @@ def check_fails_again(kind: str, told: str) -> FailedCall:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_a_call_fails_again_as_it_did(kind: str, run_folder: Path) -> None:
+def test_a_call_fails_again_as_it_did(kind: str, run_directory: Path) -> None:
     check_fails_again(kind, failed(kind))
 
 
-def test_state_of_a_key_in_rocksdb_at_parallelism_2(run_folder: Path) -> None:
+def test_state_of_a_key_in_rocksdb_at_parallelism_2(run_directory: Path) -> None:
     call = check_fails_again("process", failed("process", parallelism=2, backend="rocksdb"))
     state = {name: value for name, _, _, value in call.said["state"]}
     assert state["last"] == [1, 4, 7] and state["paid"] == 12 and state["most"] == 7
     assert call.said["key"] == "c1"
 
 
-def test_files_are_the_owners_alone(run_folder: Path) -> None:
+def test_files_are_the_owners_alone(run_directory: Path) -> None:
     failed("map")
-    folder = find_local("map")
-    assert folder is not None
-    for path in (folder.parent, *folder.rglob("*")):
+    directory = find_local("map")
+    assert directory is not None
+    for path in (directory.parent, *directory.rglob("*")):
         assert path.stat().st_mode & 0o077 == 0, path
 
 
@@ -351,7 +351,7 @@ ASKED = {
 
 @pytest.mark.parametrize("kind", ASKED)
 @pytest.mark.slow
-def test_the_command_alone_opens_pdb_at_the_failing_line(kind: str, run_folder: Path) -> None:
+def test_the_command_alone_opens_pdb_at_the_failing_line(kind: str, run_directory: Path) -> None:
     failed(kind)
     question, answer = ASKED[kind]
     shown = flow("debug", said=f"p {question}\nq\n")
@@ -361,7 +361,7 @@ def test_the_command_alone_opens_pdb_at_the_failing_line(kind: str, run_folder: 
 
 
 def test_a_failure_is_debugged_mended_and_kept_as_a_test(
-    run_folder: Path, tmp_path: Path, refunds: str
+    run_directory: Path, tmp_path: Path, refunds: str
 ) -> None:
     program, test = tmp_path / "refunds.py", tmp_path / "test_refunds.py"
     program.write_text(refunds)
@@ -416,13 +416,13 @@ def odd(value):
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_records_are_put_aside_once_each(seed: int, run_folder: Path, tmp_path: Path) -> None:
+def test_records_are_put_aside_once_each(seed: int, run_directory: Path, tmp_path: Path) -> None:
     """The job fails on the way and goes on from a checkpoint: no record is lost or there twice."""
     rng = random.Random(seed)
     count, fails_at = 3000, rng.randrange(500, 3000)
     configuration = Configuration()
     for key, value in {
-        "task.failed-records.put-aside": "1000",
+        "task.dead-letter.max-records": "1000",
         "execution.checkpointing.interval": "20 ms",
         "execution.checkpointing.dir": str(tmp_path / "checkpoints"),
         "restart-strategy.type": "fixed-delay",
@@ -450,8 +450,10 @@ def test_records_are_put_aside_once_each(seed: int, run_folder: Path, tmp_path: 
     doubled = given.key_by(lambda one: one % 5).process(Doubled())
     with doubled.execute_and_collect("numbers") as results:
         came = sorted(results)
-    folder = calls_and_dead_letters("numbers", tmp_path)
-    aside = [FailedCall.of_file(path) for path in calls_of(folder) if path.parent.name != "calls"]
+    directory = calls_and_dead_letters("numbers", tmp_path)
+    aside = [
+        FailedCall.of_file(path) for path in calls_of(directory) if path.parent.name != "calls"
+    ]
     records = sorted(call.said["arguments"][0] for call in aside)
     assert records == [n for n in range(count) if n % 70 in (7, 14, 21)]
     assert came == [n for n in range(1, count) if n % 70 not in (7, 14, 21)]
@@ -477,7 +479,9 @@ class Sieve(KeyedProcessFunction):
 
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.slow
-def test_a_mended_job_gets_what_was_put_aside(seed: int, run_folder: Path, tmp_path: Path) -> None:
+def test_a_mended_job_gets_what_was_put_aside(
+    seed: int, run_directory: Path, tmp_path: Path
+) -> None:
     """It is killed on the way, and has another parallelism: each record counts once."""
     rng = random.Random(seed)
     count, fails = 3000, tmp_path / "fails"
@@ -494,7 +498,7 @@ def test_a_mended_job_gets_what_was_put_aside(seed: int, run_folder: Path, tmp_p
     def job(mended, parallelism, more):
         configuration = Configuration()
         for key, value in {
-            "task.failed-records.put-aside": "1000",
+            "task.dead-letter.max-records": "1000",
             "execution.checkpointing.interval": "20 ms",
             "execution.checkpointing.dir": str(tmp_path / "checkpoints"),
             "restart-strategy.type": "fixed-delay",
@@ -522,11 +526,11 @@ def test_a_mended_job_gets_what_was_put_aside(seed: int, run_folder: Path, tmp_p
     first, before = job(False, seed + 1, {})
     await_condition(lambda: len(before.records) > rng.randrange(200, 3000))
     savepoint = first.stop_with_savepoint(False, str(tmp_path)).result()
-    folder = calls_and_dead_letters("numbers", tmp_path)
+    directory = calls_and_dead_letters("numbers", tmp_path)
     fails.touch()
     more = {
         "execution.state-recovery.path": savepoint,
-        "execution.state-recovery.put-aside-records": str(folder),
+        "execution.state-recovery.dead-letter-path": str(directory),
     }
     second, after = job(True, 3 - seed, more)
     second.get_job_execution_result().result()
@@ -548,7 +552,7 @@ class Hasty(KeyedProcessFunction):
             raise ValueError(list(self.seen.get()))
 
 
-def test_the_second_failure_has_state_as_it_was_before(run_folder: Path) -> None:
+def test_the_second_failure_has_state_as_it_was_before(run_directory: Path) -> None:
     configuration = Configuration()
     configuration.set_string("restart-strategy.type", "fixed-delay")
     configuration.set_string("restart-strategy.fixed-delay.attempts", "1")
@@ -558,9 +562,9 @@ def test_the_second_failure_has_state_as_it_was_before(run_folder: Path) -> None
     env.from_collection([1, 2, 3, 5]).key_by(lambda one: one % 2).process(Hasty()).print()
     with pytest.raises(FlowyarnError, match=re.escape("[1, 3, 5]")):
         env.execute("hasty")
-    folder = find_local("hasty")
-    assert folder is not None
-    second, first = [FailedCall.of_file(path).said["state"][0][3] for path in calls_of(folder)]
+    directory = find_local("hasty")
+    assert directory is not None
+    second, first = [FailedCall.of_file(path).said["state"][0][3] for path in calls_of(directory)]
     assert (first, second) == ([1, 3, 5], [1, 3])
 
 
@@ -586,7 +590,7 @@ env.execute("shares")
 """
 
 
-def test_records_of_the_programs_own_classes(run_folder: Path, tmp_path: Path) -> None:
+def test_records_of_the_programs_own_classes(run_directory: Path, tmp_path: Path) -> None:
     program = tmp_path / "shares.py"
     program.write_text(OWN_CLASSES)
     subprocess.run([sys.executable, program], capture_output=True, check=False)

@@ -109,9 +109,9 @@ def test_a_failed_job_leaves_its_program_with_its_checkpoint(tmp_path: Path) -> 
     assert re.search(r"since \S+/chk-\d+", told) and "(Pdb) 5\n" in told
 
     shutil.rmtree(str(find_local("gone")))
-    (folder,) = (tmp_path / "kept").iterdir()
-    assert (folder / "failed-calls").stat().st_mode & 0o077 == 0
-    told = flow("debug", folder, said="p value['id'], self.balance.value()\nq\n")
+    (directory,) = (tmp_path / "kept").iterdir()
+    assert (directory / "failed-calls").stat().st_mode & 0o077 == 0
+    told = flow("debug", directory, said="p value['id'], self.balance.value()\nq\n")
     assert "-> balance = (self.balance" in told and "(Pdb) (2, 5)\n" in told
 
 
@@ -119,7 +119,7 @@ def test_a_failed_job_leaves_its_program_with_its_checkpoint(tmp_path: Path) -> 
     ("arguments", "error"),
     [
         ("--key 1", "--key needs --operator"),
-        ("--since /x", "--since needs --operator or --replay"),
+        ("--fromSavepoint /x", "--fromSavepoint needs --operator or --replay"),
         ("--replay --operator a --record 1", "--operator does not go with --replay"),
     ],
 )

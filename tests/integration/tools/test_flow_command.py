@@ -47,17 +47,17 @@ ENDLESS = JOB.format(
 
 
 class Flow:
-    """Runs `flow` in a folder, with a configuration of its own."""
+    """Runs `flow` in a directory, with a configuration of its own."""
 
-    def __init__(self, folder: Path, cluster: list[str]) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, cluster: list[str]) -> None:
+        self.directory = directory
         self.cluster = cluster
-        conf = folder / "conf"
+        conf = directory / "conf"
         self.environment = {
             **os.environ,
             "FLOW_CONF_DIR": str(conf),
-            "FLOW_PID_DIR": str(folder),
-            "FLOW_LOG_DIR": str(folder / "log"),
+            "FLOW_PID_DIR": str(directory),
+            "FLOW_LOG_DIR": str(directory / "log"),
         }
 
     def start(self, *arguments: str) -> subprocess.Popen[str]:
@@ -66,7 +66,7 @@ class Flow:
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
-            cwd=self.folder,
+            cwd=self.directory,
             env=self.environment,
             start_new_session=True,
         )
@@ -89,13 +89,13 @@ def wait_for(path: Path, process: subprocess.Popen[bytes]) -> None:
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("flow")
-    (folder / "conf").mkdir()
-    (folder / "conf" / "flow-conf.yaml").write_text(
+def directory(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("flow")
+    (directory / "conf").mkdir()
+    (directory / "conf" / "flow-conf.yaml").write_text(
         f"jobmanager.rpc.address: 127.0.0.1\njobmanager.rpc.port: {free_port()}\n"
         f"rest.port: {free_port()}\ntaskmanager.numberOfTaskSlots: 2\n"
-        f"security.internal.secret-file: {folder}/secret\n"
+        f"security.internal.secret-file: {directory}/secret\n"
     )
     for name, text in {
         "count.py": COUNT,
@@ -115,26 +115,26 @@ def folder(tmp_path_factory):
         "app/__main__.py": COLLECT.replace("from lib", "from app.lib"),
         "app/jobs.py": "def main():\n    import app.__main__\n",
     }.items():
-        (folder / name).parent.mkdir(exist_ok=True)
-        (folder / name).write_text(text)
-    with zipfile.ZipFile(folder / "app.whl", "w") as wheel:
-        for path in (folder / "app").iterdir():
+        (directory / name).parent.mkdir(exist_ok=True)
+        (directory / name).write_text(text)
+    with zipfile.ZipFile(directory / "app.whl", "w") as wheel:
+        for path in (directory / "app").iterdir():
             if path.is_file():
                 wheel.write(path, f"app/{path.name}")
-    return folder
+    return directory
 
 
 @pytest.fixture(scope="module")
-def standalone(folder):
+def standalone(directory):
     """A JobManager and a TaskManager with two slots, as processes."""
     processes = []
-    flow = Flow(folder, [])
+    flow = Flow(directory, [])
     try:
         for name in ("job_manager", "task_manager"):
-            ready = folder / f"ready-{name}"
+            ready = directory / f"ready-{name}"
             process = subprocess.Popen(
                 [sys.executable, "-m", f"flowyarn_engine.entrypoint.{name}"]
-                + ["--configDir", str(folder / "conf")],
+                + ["--configDir", str(directory / "conf")],
                 env={**flow.environment, "FLOW_READY_FILE": str(ready)},
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
@@ -150,11 +150,11 @@ def standalone(folder):
 
 
 @pytest.fixture(scope="module", params=["embedded", "standalone"])
-def flow(request, folder):
+def flow(request, directory):
     """The command, with each place where a job can run."""
     if request.param == "standalone":
         return request.getfixturevalue("standalone")
-    return Flow(folder, ["-t", "local"])
+    return Flow(directory, ["-t", "local"])
 
 
 def submitted(out: str) -> str:
@@ -226,7 +226,7 @@ def test_a_program_may_come_through_a_pipe(flow, program):
     command = f"cat count.py | {shlex.join([*FLOW, 'run', *flow.cluster])} {program} x"
     done = subprocess.run(
         ["bash", "-c", command],
-        cwd=flow.folder,
+        cwd=flow.directory,
         env=flow.environment,
         timeout=DEADLINE_S,
         capture_output=True,
@@ -259,30 +259,30 @@ def wait_for_state(flow: Flow, job_id: str, state: str) -> None:
 
 @pytest.mark.parametrize("command", [[*FLOW, "run"], [sys.executable]])
 def test_closed_streams_are_no_error(flow, command):
-    (flow.folder / "job.py").write_text(COUNT)
+    (flow.directory / "job.py").write_text(COUNT)
     closed = f"{shlex.join(command)} job.py >&- 2>&- <&-"
     done = subprocess.run(
-        closed, shell=True, cwd=flow.folder, env=flow.environment, timeout=DEADLINE_S
+        closed, shell=True, cwd=flow.directory, env=flow.environment, timeout=DEADLINE_S
     )
     assert done.returncode == 0
 
 
 @pytest.mark.parametrize("parallelism", ["1", "2"])
 @pytest.mark.parametrize("line", ["next(found())", "kept = found(); next(kept)"])
-def test_records_that_a_program_leaves_do_not_keep_it(folder, parallelism, line):
+def test_records_that_a_program_leaves_do_not_keep_it(directory, parallelism, line):
     body = "found = env.generate_sequence(1, 10**9).map(str).execute_and_collect\n"
-    (folder / "leaves.py").write_text(JOB.format(body=body + line))
-    code, _, err = Flow(folder, ["-t", "local"]).run("-p", parallelism, "leaves.py")
+    (directory / "leaves.py").write_text(JOB.format(body=body + line))
+    code, _, err = Flow(directory, ["-t", "local"]).run("-p", parallelism, "leaves.py")
     assert (code, err) == (0, "")
 
 
-def test_ctrl_c_ends_an_embedded_job(folder):
-    _, err = interrupted(Flow(folder, []).start("run", "-t", "local", "endless.py"))
+def test_ctrl_c_ends_an_embedded_job(directory):
+    _, err = interrupted(Flow(directory, []).start("run", "-t", "local", "endless.py"))
     assert err == ""
 
 
-def test_a_command_that_is_killed_leaves_no_program_behind(folder):
-    process = Flow(folder, []).start("run", "-t", "local", "-p", "2", "endless.py")
+def test_a_command_that_is_killed_leaves_no_program_behind(directory):
+    process = Flow(directory, []).start("run", "-t", "local", "-p", "2", "endless.py")
     assert process.stdout is not None
     submitted(process.stdout.readline())
     process.kill()
@@ -312,7 +312,7 @@ def test_ctrl_c_with_sae_cancels(standalone):
 
 
 def test_detached_jobs_are_left_and_found_by_the_rpc_port_too(standalone):
-    conf = (standalone.folder / "conf" / "flow-conf.yaml").read_text()
+    conf = (standalone.directory / "conf" / "flow-conf.yaml").read_text()
     rpc = re.search(r"jobmanager.rpc.port: (\d+)", conf)[1]
     code, out, _ = standalone("run", "-d", "-m", f"127.0.0.1:{rpc}", "endless.py")
     assert code == 0
@@ -331,5 +331,5 @@ def test_a_job_that_waits_for_slots_says_so(standalone):
 
 
 def rest_port(flow: Flow) -> str:
-    conf = (flow.folder / "conf" / "flow-conf.yaml").read_text()
+    conf = (flow.directory / "conf" / "flow-conf.yaml").read_text()
     return re.search(r"rest.port: (\d+)", conf)[1]

@@ -28,13 +28,13 @@ pytestmark = pytest.mark.integration
 _GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "rehearsing.md"
 
 
-def programs(folder: Path) -> tuple[Path, Path]:
+def programs(directory: Path) -> tuple[Path, Path]:
     """Both versions of the guide."""
     old, change = re.findall("```python\n(.*?)```", _GUIDE.read_text(), re.DOTALL)
     key_by = "stream = stream.key_by"
     new = old.replace(key_by, change + key_by)
     assert new != old
-    paths = folder / "old.py", folder / "new.py"
+    paths = directory / "old.py", directory / "new.py"
     for path, text in zip(paths, (old, new), strict=True):
         path.write_text(text)
     return paths
@@ -94,7 +94,7 @@ def test_a_new_version_against_a_running_job(
     await_condition(lambda: len(written(sink)) == 4000)
 
     kept = tmp_path / "kept"
-    more = "--since", savepoint, "--by", "id", "--keep", kept
+    more = "--fromSavepoint", savepoint, "--key", "id", "--output-dir", kept
     told = flow("rehearse", *where, "--against", "balances", *more, new, source, sink, code=1)
 
     state: dict[int, int] = {}
@@ -132,9 +132,17 @@ def test_windows_are_rehearsed_by_jobs_of_the_cluster(
     savepoint = Path(told.partition("Path: ")[2].splitlines()[0])
     write(source, "b", sales(90, 300))
 
-    more = "--against", "takings", "--since", savepoint, "--by", "shop,minute", "--on-cluster"
+    more = (
+        "--against",
+        "takings",
+        "--fromSavepoint",
+        savepoint,
+        "--key",
+        "shop,minute",
+        "--on-cluster",
+    )
     kept = tmp_path / "kept"
-    told = flow("rehearse", new, source, sink, *options, *more, "--keep", kept, code=1)
+    told = flow("rehearse", new, source, sink, *options, *more, "--output-dir", kept, code=1)
     # The sale of 70 is in a window that was open at the savepoint: both versions have it.
     assert "takings: 19 rows as before, 1 changed, 0 gone, 0 new\n  shop 0, minute 3\n" in told
     assert "minutes: those that begin at 1970-01-01 00:01:00\n" in told
@@ -173,7 +181,7 @@ def test_a_query_of_kafka(
     kafka.write(topic, readings[100:], partition=0)
     await_condition(lambda: len(committed(sink)) == 57, 60, 0.05)
 
-    more = "--against", job_id, "--since", savepoint, "--by", "id", "--keep", kept
+    more = "--against", job_id, "--fromSavepoint", savepoint, "--key", "id", "--output-dir", kept
     told = flow("rehearse", *where, *more, new, code=1)
     assert "alerts: 38 rows as before, 0 changed, 0 gone, 4 new" in told
     live = [list(one.values()) for one in map(json.loads, committed(sink)) if one["id"] >= 100]
@@ -213,15 +221,15 @@ def test_a_version_takes_the_jobs_place_or_the_old_one_goes_on(
 
     flow("run", "-d", *options, old, source, sink)
     feed(0, cancelled=True)
-    told = promote(bad, "--for", "0 s", code=1)
+    told = promote(bad, "--duration", "0 s", code=1)
     assert "KeyError" in told
     job_id = told.partition("the old version runs on as job ")[2][:32]
     told = flow("savepoint", *options[:2], job_id, tmp_path)
     savepoint = told.partition("Path: ")[2].splitlines()[0]
     feed(500, cancelled=True)
-    assert "Not promoted" in promote(new, "--since", savepoint, code=1)
+    assert "Not promoted" in promote(new, "--fromSavepoint", savepoint, code=1)
     feed(1000, cancelled=True)
-    promote(new, "--since", savepoint, "--yes")
+    promote(new, "--fromSavepoint", savepoint, "--yes")
     feed(1500, cancelled=False)
 
 
@@ -245,7 +253,7 @@ def test_functions_reach_nobody_unless_allowed(tmp_path: Path, kafka: KafkaServe
     against = "rehearse", "--against", program
     told = flow(*against, program, code=1)
     assert "ping() would connect to localhost (pings.py, line 6)" in told
-    told = flow(*against, "--allow", "localhost", "--by", "0", program)
+    told = flow(*against, "--allow", "localhost", "--key", "0", program)
     assert "2 rows as before, 0 changed, 0 gone, 0 new" in told
     assert "2 rows differ between two runs of the old version" in told
 
@@ -291,7 +299,7 @@ def test_records_that_are_put_aside_are_counted_and_not_kept(tmp_path: Path) -> 
         "env.execute('parts')\n"
     )
     new.write_text(old.read_text().replace("// one", "// (one - 2)"))
-    told = flow("rehearse", "-D", "task.failed-records.put-aside=9", "--against", old, new, code=1)
+    told = flow("rehearse", "-D", "task.dead-letter.max-records=9", "--against", old, new, code=1)
     assert re.search(r"^old .* 0\nnew .* 2  2 ZeroDivisionError in Map$", told, re.MULTILINE)
     assert find_local("parts") is find_local("parts (tried out: new)") is None
 
@@ -338,8 +346,8 @@ def test_kafka_is_read_again_to_the_same_end(kafka: KafkaServer, tmp_path: Path)
     kafka.write(topic, list("cd"), partition=0)
     kafka.write(topic, list("e"), partition=1)
     ends: dict[str, Any] = {}
-    again = source.read_again(ends)
+    again = source.bounded_replay(ends)
     kafka.write(topic, list("fg"), partition=0)
     kafka.write(topic, list("h"), partition=1)
     assert read(again, savepoint)[0] == ["c", "d", "e"]
-    assert read(source.read_again(ends))[0] == ["a", "b", "c", "d", "e"]
+    assert read(source.bounded_replay(ends))[0] == ["a", "b", "c", "d", "e"]

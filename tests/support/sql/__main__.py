@@ -25,7 +25,7 @@ from .tables import SOURCES
 from .trials import Asked, Trial, Wanted, judged
 
 #: Options that do not change what a seed makes.
-_NOT_OF_TRIALS: Final = ("seed", "runs", "seconds", "only", "smallest", "refused", "planted")
+_NOT_FOR_REHEARSALS: Final = ("seed", "runs", "seconds", "only", "smallest", "refused", "planted")
 #: How often a query is in its job that is run by itself.
 _TRIES: Final = 12
 
@@ -96,7 +96,7 @@ def _again(arguments: argparse.Namespace, seed: int, number: int) -> str:
     """The command that runs a query again."""
     shaping = []
     for option, value in vars(arguments).items():
-        if value and option not in _NOT_OF_TRIALS:
+        if value and option not in _NOT_FOR_REHEARSALS:
             values = value if isinstance(value, list) else [value]
             shaping.append(f"--{option} {' '.join([shlex.quote(str(one)) for one in values])}")
     return " ".join(

@@ -21,14 +21,14 @@ class Slowly(MapFunction):
 
     Args:
         count: how many records there are.
-        folder: where it is noted that the job has failed: it does so once.
+        directory: where it is noted that the job has failed: it does so once.
         fails_at: the number of the record at which it does; 0: never.
         dies: its process dies, too.
     """
 
-    def __init__(self, count: int, folder: Path, fails_at: int, dies: bool) -> None:
+    def __init__(self, count: int, directory: Path, fails_at: int, dies: bool) -> None:
         self._wait_s = LASTS_S / max(1, count)
-        self._mark = folder / "failed"
+        self._mark = directory / "failed"
         self._left = fails_at
         self._dies = dies
 
@@ -43,12 +43,12 @@ class Slowly(MapFunction):
         return value
 
 
-def stopped(client: Any, folder: Path, chance: Random) -> str | None:
+def stopped(client: Any, directory: Path, chance: Random) -> str | None:
     """The savepoint with which a job was stopped; None if it was through before."""
     while client.get_job_status().result().name != "FINISHED":
         time.sleep(chance.random() * LASTS_S / 2)
         try:
-            savepoint: str = client.stop_with_savepoint(False, str(folder)).result()
+            savepoint: str = client.stop_with_savepoint(False, str(directory)).result()
             return savepoint
         except FlowyarnError:
             continue  # it does not run yet, or ends

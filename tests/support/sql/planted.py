@@ -11,7 +11,14 @@ from typing import Any, Final
 from flowyarn.errors import FlowyarnError
 from flowyarn.table.plan import joins, ordering
 from flowyarn.table.plan.aggregates import GroupAggregate, WindowAggregate
-from flowyarn.table.plan.relations import ROWTIME, AssignTime, Calc, Correlate, Relation, Union
+from flowyarn.table.plan.relations import (
+    ROWTIME,
+    Calc,
+    Correlate,
+    Relation,
+    Union,
+    WatermarkAssigner,
+)
 from flowyarn.table.plan.traits import OF_NONE, Family, Traits
 from flowyarn.table.plan.windows import AssignWindows
 
@@ -69,7 +76,7 @@ BUGS: Final[dict[str, Bug]] = {
 #: Relation -> kinds of queries that have it, and the entries that can be broken.
 RELATIONS: Final[dict[type[Relation], tuple[tuple[str, ...], str]]] = {
     Calc: (("projections", "groups"), "order keys times"),
-    AssignTime: (("windows", "projections"), "keys times"),
+    WatermarkAssigner: (("windows", "projections"), "keys times"),
     Correlate: (("table functions",), "order keys times"),
     Union: (("set operations",), "order keys times"),
     AssignWindows: (("window top n", "window joins"), "keys times"),

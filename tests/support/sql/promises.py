@@ -16,7 +16,7 @@ from flowyarn.datastream import DataStream, RuntimeContext
 from flowyarn.datastream import operator_specs as specs
 from flowyarn.datastream.functions import ProcessFunction
 from flowyarn.table.plan.relations import ROWTIME, Relation, StreamScan, TableScan
-from flowyarn.table.plan.traits import Columns, Needs, Traits, holds_for
+from flowyarn.table.plan.traits import Columns, RequiredTraits, Traits, holds_for
 from flowyarn.table.runtime.operators.windows import to_ms
 from flowyarn.table.translation import core
 
@@ -28,21 +28,23 @@ class BrokenPromiseError(Exception):
 
 
 @contextmanager
-def proven(folder: Path) -> Iterator[None]:
+def proven(directory: Path) -> Iterator[None]:
     """Queries that are translated meanwhile have the steps that look.
 
     Args:
-        folder: where subtasks tell each other what they have seen.
+        directory: where subtasks tell each other what they have seen.
     """
     usual, count = core.translate, 0
 
-    def translate(relation: Relation, translation: core.Translation, needs: Needs) -> DataStream:
+    def translate(
+        relation: Relation, translation: core.Translation, needs: RequiredTraits
+    ) -> DataStream:
         nonlocal count
         stream = usual(relation, translation, needs)
         if isinstance(relation, TableScan | StreamScan):
             return stream  # its records are as the source makes them: no tuples yet
         count += 1
-        place = folder / str(count)
+        place = directory / str(count)
         place.mkdir(parents=True)
         promise = Promise(relation.summary, relation.traits, translation.updates(relation), needs)
         spec = specs.ProcessSpec(function=Look(promise, place))
@@ -67,7 +69,7 @@ class Promise:
     relation: str
     traits: Traits
     has_kinds: bool
-    needs: Needs
+    needs: RequiredTraits
 
 
 class Look(ProcessFunction):
@@ -75,12 +77,12 @@ class Look(ProcessFunction):
 
     Args:
         promise: what holds of them.
-        folder: has a link for rows that agree in what tells their subtask: it names that.
+        directory: has a link for rows that agree in what tells their subtask: it names that.
     """
 
-    def __init__(self, promise: Promise, folder: Path) -> None:
+    def __init__(self, promise: Promise, directory: Path) -> None:
         self._promise = promise
-        self._folder = folder
+        self._directory = directory
 
     def open(self, runtime_context: RuntimeContext) -> None:
         self._subtask = str(runtime_context.get_index_of_this_subtask())
@@ -129,7 +131,7 @@ class Look(ProcessFunction):
                 continue
             self._seen.add((name, is_change))
             told_by, several, changes = (
-                self._folder / f"{name}{ending}" for ending in ("", ".several", ".changes")
+                self._directory / f"{name}{ending}" for ending in ("", ".several", ".changes")
             )
             try:
                 told_by.symlink_to(self._subtask)

@@ -81,9 +81,9 @@ def run_together(
     sinks: Sinks | None = None,
 ) -> list[Outcome]:
     """See `run`; if one query fails, all do."""
-    with tempfile.TemporaryDirectory(prefix="fy-sql-") as folder:
-        written = sinks or Lines(Path(folder, "out"), setting.accepts)
-        job = _Job(tables, views, queries, setting, written, Path(folder))
+    with tempfile.TemporaryDirectory(prefix="fy-sql-") as directory:
+        written = sinks or Lines(Path(directory, "out"), setting.accepts)
+        job = _Job(tables, views, queries, setting, written, Path(directory))
         job.run()
         return [
             outcome or written.outcome(number, query)
@@ -105,14 +105,14 @@ class _Job:
         queries: Sequence[Query],
         setting: Setting,
         sinks: Sinks,
-        folder: Path,
+        directory: Path,
     ) -> None:
         self._tables = tables
         self._views = views
         self._queries = queries
         self._setting = setting
         self._sinks = sinks
-        self._folder = folder
+        self._directory = directory
         self.refused: list[Outcome | None] = [None] * len(queries)
 
     def run(self) -> None:
@@ -120,7 +120,7 @@ class _Job:
         savepoint: str | None = None
         if self._setting.accident == "savepoint":
             client = self._program(0, None).execute_async()
-            savepoint = stopped(client, self._folder, Random(len(self._queries)))
+            savepoint = stopped(client, self._directory, Random(len(self._queries)))
             if savepoint is None:
                 client.get_job_execution_result().result()
                 return
@@ -143,10 +143,10 @@ class _Job:
             env.set_restart_strategy(RestartStrategies.fixed_delay_restart(3, 1))
         session = self._session(env)
         for table in self._tables:
-            table.declare(env, session, self._folder, self._slowly)
+            table.declare(env, session, self._directory, self._slowly)
         for name, query in self._views.items():
             session.execute_sql(f"CREATE VIEW {name} AS SELECT * FROM {query.sql()}")
-        with proven(self._folder / "proofs") if setting.proven else nullcontext():
+        with proven(self._directory / "proofs") if setting.proven else nullcontext():
             self._insert(session)
         self._sinks.complete(part)
         return env
@@ -156,7 +156,7 @@ class _Job:
         if not self._setting.accident:
             return None
         fails_at = count // 2 if self._setting.accident == "failure" else 0
-        return Slowly(count, self._folder, fails_at, dies=self._setting.parallelism > 1)
+        return Slowly(count, self._directory, fails_at, dies=self._setting.parallelism > 1)
 
     def _session(self, env: StreamExecutionEnvironment) -> StreamTableEnvironment:
         mode = EnvironmentSettings.in_streaming_mode

@@ -15,7 +15,7 @@ from uuid import uuid4
 
 from database_server import DatabaseServer
 from kafka_server import KafkaServer
-from services import SearchServer, Service, service_folder
+from services import SearchServer, Service, service_directory
 
 from flowyarn.records.data_types import DataType
 from flowyarn.table import TableDescriptor, TableSchema
@@ -32,7 +32,7 @@ def _started(make: Callable[[str, Path], Service], name: str) -> Any:
     """A server that runs until this process ends."""
     until_the_end = ExitStack()
     atexit.register(until_the_end.close)
-    server = make(name, until_the_end.enter_context(service_folder()))
+    server = make(name, until_the_end.enter_context(service_directory()))
     until_the_end.callback(server.stop)
     server.start()
     return server

@@ -15,7 +15,7 @@ from flowyarn.datastream import DataStream, DataStreamSink, RuntimeContext
 from flowyarn.datastream.connectors.file_system import FileSink
 from flowyarn.datastream.functions import MapFunction
 from flowyarn.table import Row, Schema, TableDescriptor, TableSchema, connectors
-from flowyarn.table.connectors.base import Accepts, Connector
+from flowyarn.table.connectors.base import Connector, SinkChangelogMode
 
 from .pieces import Piece
 from .results import Outcome, last_rows, plain
@@ -74,12 +74,12 @@ class Lines:
     """All changes as lines of files, exactly once.
 
     Args:
-        folder: for the files.
-        accepts: what the tables take, see `flowyarn.table.connectors.base.Accepts`.
+        directory: for the files.
+        accepts: what the tables take, see `flowyarn.table.connectors.base.SinkChangelogMode`.
     """
 
-    def __init__(self, folder: Path, accepts: str) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, accepts: str) -> None:
+        self._directory = directory
         self._accepts = accepts
 
     def table(self, number: int, columns: TableSchema, key: Sequence[int]) -> TableDescriptor:
@@ -92,13 +92,13 @@ class Lines:
         streams, _LINES.streams = _LINES.streams, []
         if streams:
             texts = streams[0].union(*streams[1:]).map(_line(part), output_type=Types.STRING())
-            sink = FileSink.for_row_format(str(self._folder), Encoder.simple_string_encoder())
+            sink = FileSink.for_row_format(str(self._directory), Encoder.simple_string_encoder())
             texts.sink_to(sink.build())
 
     @cached_property
     def _changes(self) -> dict[int, list[Change]]:
         changes = defaultdict(list)
-        for path in self._folder.rglob("*"):
+        for path in self._directory.rglob("*"):
             if path.is_file():
                 assert not path.name.startswith("."), "a hidden file is left"
                 for line in path.read_text().splitlines():
@@ -158,8 +158,8 @@ class _LinesConnector(Connector):
     def __init__(self) -> None:
         self.streams: list[DataStream] = []
 
-    def accepts(self, table: TableDescriptor) -> Accepts:
-        return Accepts[table.options["accepts"]]
+    def accepts(self, table: TableDescriptor) -> SinkChangelogMode:
+        return SinkChangelogMode[table.options["accepts"]]
 
     def write(self, rows: DataStream, table: TableDescriptor, name: str) -> DataStreamSink:
         changes = rows.map(_Numbered(int(table.options["number"])))

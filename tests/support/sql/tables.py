@@ -87,7 +87,7 @@ class Table:
         self,
         env: StreamExecutionEnvironment,
         tables: StreamTableEnvironment,
-        folder: Path,
+        directory: Path,
         slowly: Callable[[int], MapFunction | None] = lambda count: None,
     ) -> None:
         """Let SQL know it.
@@ -95,12 +95,12 @@ class Table:
         Args:
             env: has the streams of the session.
             tables: the session.
-            folder: for its files.
+            directory: for its files.
             slowly: what the records of a stream go through, given how many there are.
         """
         match self.source:
             case "file" | "files" | "kafka":
-                self._of_files(tables, folder, self.name, self.records)
+                self._of_files(tables, directory, self.name, self.records)
             case "stream" | "rowtime" | "changes":
                 self._of_stream(env, tables, self.name, self.records, slowly)
             case "elements":
@@ -119,7 +119,7 @@ class Table:
                 parts = [f"{self.name}_{number}" for number in range(3)]
                 self._of_stream(env, tables, parts[0], self.records[0::3], slowly)
                 for number in (1, 2):
-                    self._of_files(tables, folder, parts[number], self.records[number::3])
+                    self._of_files(tables, directory, parts[number], self.records[number::3])
                 queries = " UNION ALL ".join([f"SELECT * FROM {part}" for part in parts])
                 tables.execute_sql(f"CREATE VIEW {self.name} AS {queries}")
         if self.rows.timed and not self.rows.updating:
@@ -130,7 +130,7 @@ class Table:
             )
 
     def _of_files(
-        self, tables: StreamTableEnvironment, folder: Path, name: str, records: Sequence[Record]
+        self, tables: StreamTableEnvironment, directory: Path, name: str, records: Sequence[Record]
     ) -> None:
         options = {"scan.watermark.emit.strategy": "on-event", "format": self.file_format}
         if self.source == "kafka":
@@ -138,8 +138,8 @@ class Table:
 
             options = {"format": "json", **backlog([*map(_json, records)])}
         else:
-            options |= {"connector": "filesystem", "path": str(folder / name)}
-            self._write(folder / name, records)
+            options |= {"connector": "filesystem", "path": str(directory / name)}
+            self._write(directory / name, records)
         texts = ", ".join([f"'{key}' = '{value}'" for key, value in options.items()])
         tables.execute_sql(
             f"CREATE TABLE source_{name} ({_FLINK}, "
@@ -153,14 +153,14 @@ class Table:
         # What several queries ask of a view is read once.
         tables.execute_sql(f"CREATE VIEW {name} AS SELECT * FROM source_{name}")
 
-    def _write(self, folder: Path, records: Sequence[Record]) -> None:
-        folder.mkdir(exist_ok=True)  # a job that goes on has its files already
+    def _write(self, directory: Path, records: Sequence[Record]) -> None:
+        directory.mkdir(exist_ok=True)  # a job that goes on has its files already
         count = 5 if self.source == "files" else 1
         size = max(1, -(-len(records) // count))
         for start in range(0, max(1, len(records)), size):
             part = records[start : start + size]
             # By their names files are in the order of time: they are read so.
-            path = folder / f"part{start:04}"
+            path = directory / f"part{start:04}"
             if self.file_format == "json":
                 path.write_text("".join([f"{_json(record)}\n" for record in part]))
                 continue

@@ -111,8 +111,8 @@ def test_the_first_day_names_functions_that_exist() -> None:
     text = (HOME / "docs" / "internals" / "first-day.md").read_text()
     missing = []
     for path, name in re.findall(r"`([\w/]+\.py)(?::(\w+))?`", text):
-        folders = [HOME / "engine" / "flowyarn_engine", HOME / "flowyarn"]
-        files = [folder / path for folder in folders if (folder / path).exists()]
+        directories = [HOME / "engine" / "flowyarn_engine", HOME / "flowyarn"]
+        files = [directory / path for directory in directories if (directory / path).exists()]
         if len(files) != 1 or not re.search(rf"(def|class) {name}\b", files[0].read_text()):
             missing.append((path, name))
     assert missing == []

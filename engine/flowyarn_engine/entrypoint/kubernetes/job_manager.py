@@ -32,8 +32,8 @@ from flowyarn.kubernetes.api import KubernetesApi
 from flowyarn.kubernetes.layout import (
     APPLICATION,
     OWNER_PORT,
+    PROGRAM_DIRECTORY,
     PROGRAM_FILE,
-    PROGRAM_FOLDER,
     PROGRAM_URL_FILE,
     REST_PORT,
     RPC_PORT,
@@ -85,7 +85,7 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
         options.REST_PORT.key: str(REST_PORT),
         options.REST_BIND_PORT.key: str(REST_PORT),
         options.SECRET_FILE.key: str(pod.own_secret()),
-        options.TMP_DIRS.key: configuration.get(options.TMP_DIRS) or str(pod.folder),
+        options.TMP_DIRS.key: configuration.get(options.TMP_DIRS) or str(pod.directory),
     }
     if not configuration.contains(options.HA_CLUSTER_ID):
         own[options.HA_CLUSTER_ID.key] = f"{cluster.api.namespace}-{cluster.id}"
@@ -124,9 +124,9 @@ class _Cluster:
         specification = Specification.read(pod.configuration)
         if specification.mode == APPLICATION:
             self._unpack_program()
-        self._mode = mode_of(specification, pod.folder, deployment["metadata"]["uid"])
+        self._mode = mode_of(specification, pod.directory, deployment["metadata"]["uid"])
 
-    async def lead(self) -> entry.Surroundings:
+    async def lead(self) -> entry.LeaderContext:
         """See Framework."""
         driver = KubernetesDriver(
             self.api,
@@ -143,7 +143,7 @@ class _Cluster:
             prefix=f"{self.id}-taskmanager-{number}-",
         )
         listener = socket.create_server(("127.0.0.1", OWNER_PORT))
-        return entry.Surroundings(driver, workers, listener)
+        return entry.LeaderContext(driver, workers, listener)
 
     def _deployment(self) -> dict[str, Any] | None:
         """The cluster's Deployment; the network of a pod may come up after its processes."""
@@ -229,7 +229,7 @@ class _Cluster:
         if self._elsewhere.exists():
             path = self._elsewhere.read_text()
         with open_input(path) as file, zipfile.ZipFile(file) as archive:
-            archive.extractall(self._pod.folder / PROGRAM_FOLDER)
+            archive.extractall(self._pod.directory / PROGRAM_DIRECTORY)
 
 
 def _shortened(text: str) -> str:

@@ -1,7 +1,7 @@
 """How one of several JobManagers on Kubernetes becomes the leader: it holds a Lease.
 
 Its holder renews it; who finds it unchanged for its duration, by its own clock, takes it. As with
-ZooKeeper (leader_election.py) that only chooses: the folder of the jobs settles who may act.
+ZooKeeper (leader_election.py) that only chooses: the directory of the jobs settles who may act.
 """
 
 from __future__ import annotations

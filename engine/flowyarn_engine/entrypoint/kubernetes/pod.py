@@ -10,7 +10,7 @@ from pathlib import Path
 from flowyarn.errors import ClusterError
 from flowyarn.hadoop.application_directory import SECRET_FILE
 from flowyarn.hadoop.security.tokens import write_private
-from flowyarn.kubernetes.layout import CONFIGURATION_FOLDER, WORK_FOLDER
+from flowyarn.kubernetes.layout import CONFIGURATION_DIRECTORY, WORK_DIRECTORY
 
 
 @dataclass(frozen=True)
@@ -20,14 +20,14 @@ class KubernetesPod:
     Attributes:
         name: of the pod.
         ip: by which other pods reach it.
-        configuration: the folder with the cluster's Secret.
-        folder: where processes write.
+        configuration: the directory with the cluster's Secret.
+        directory: where processes write.
     """
 
     name: str
     ip: str
-    configuration: Path = Path(CONFIGURATION_FOLDER)
-    folder: Path = Path(WORK_FOLDER)
+    configuration: Path = Path(CONFIGURATION_DIRECTORY)
+    directory: Path = Path(WORK_DIRECTORY)
 
     @staticmethod
     def current(environ: Mapping[str, str] = os.environ) -> KubernetesPod:
@@ -50,6 +50,6 @@ class KubernetesPod:
 
         What Kubernetes mounts is a link, and belongs to root.
         """
-        path = self.folder / SECRET_FILE
+        path = self.directory / SECRET_FILE
         write_private(path, (self.configuration / SECRET_FILE).read_bytes())
         return path

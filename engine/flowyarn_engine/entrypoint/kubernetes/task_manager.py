@@ -15,7 +15,7 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
     """Run a TaskManager until `stop` is set, or its JobManager tells it to end, or is gone."""
     pod = KubernetesPod.current()
     own = task_manager.requested_by_job_manager(
-        configuration, host=pod.ip, folder=pod.folder, secret=pod.own_secret()
+        configuration, host=pod.ip, directory=pod.directory, secret=pod.own_secret()
     )
     await task_manager.serve(own, stop, near=False, is_alone=True)
 

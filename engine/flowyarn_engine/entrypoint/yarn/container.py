@@ -11,7 +11,7 @@ from pathlib import Path
 from flowyarn.errors import ClusterError
 from flowyarn.hadoop.application_directory import (
     FILE_SYSTEMS_VARIABLE,
-    HADOOP_FOLDER,
+    HADOOP_DIRECTORY,
     METASTORE_TOKEN_FILE,
     TOKENS_FILE,
 )
@@ -34,15 +34,15 @@ class YarnContainer:
         id: e.g. "container_e17_1795475648968_0001_02_000003".
         host: the node's name, under which others reach this process.
         user: who submitted the application.
-        log_folder: where YARN looks for logs, and collects them in the end.
-        folder: this process's working folder, which YARN removes.
+        log_directory: where YARN looks for logs, and collects them in the end.
+        directory: this process's working directory, which YARN removes.
     """
 
     id: str
     host: str
     user: str
-    log_folder: Path
-    folder: Path
+    log_directory: Path
+    directory: Path
 
     @property
     def attempt(self) -> int:
@@ -67,8 +67,8 @@ class YarnContainer:
                 id=environ["CONTAINER_ID"],
                 host=environ["NM_HOST"],
                 user=environ.get("HADOOP_USER_NAME") or environ["USER"],
-                log_folder=Path(environ["LOG_DIRS"].split(",")[0]),
-                folder=Path(environ.get("PWD") or Path.cwd()),
+                log_directory=Path(environ["LOG_DIRS"].split(",")[0]),
+                directory=Path(environ.get("PWD") or Path.cwd()),
             )
         except KeyError as error:
             raise ClusterError(
@@ -76,19 +76,19 @@ class YarnContainer:
             ) from error
 
     def settle_in(self, kind: str) -> None:
-        """Log to `<kind>.log`, and print to `<kind>.out` and `.err`, in YARN's folder for logs.
+        """Log to `<kind>.log`, and print to `<kind>.out` and `.err`, in YARN's directory for logs.
 
         Also say where Hadoop is, as the client knows it, and whose files on HDFS are meant where
         HDFS believes what it is told.
         """
-        os.environ["FLOW_LOG_FILE"] = str(self.log_folder / f"{kind}.log")
-        os.environ["HADOOP_CONF_DIR"] = str(self.folder / HADOOP_FOLDER)
+        os.environ["FLOW_LOG_FILE"] = str(self.log_directory / f"{kind}.log")
+        os.environ["HADOOP_CONF_DIR"] = str(self.directory / HADOOP_DIRECTORY)
         os.environ.setdefault("HADOOP_USER_NAME", self.user)
         self._name_tokens()
         for suffix, stream in (("out", sys.stdout), ("err", sys.stderr)):
             stream.flush()
             flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
-            descriptor = os.open(self.log_folder / f"{kind}.{suffix}", flags, 0o640)
+            descriptor = os.open(self.log_directory / f"{kind}.{suffix}", flags, 0o640)
             os.dup2(descriptor, stream.fileno())
             os.close(descriptor)
 
@@ -96,7 +96,7 @@ class YarnContainer:
         """What the client's Hadoop configuration says of HDFS."""
         site: dict[str, str] = {}
         for name in ("core-site.xml", "hdfs-site.xml"):
-            site |= read_site(self.folder / HADOOP_FOLDER / name)
+            site |= read_site(self.directory / HADOOP_DIRECTORY / name)
         return site
 
     def _name_tokens(self) -> None:
@@ -107,10 +107,10 @@ class YarnContainer:
         given = container_credentials()
         if not given.tokens:
             return
-        if (shipped := self.folder / METASTORE_TOKEN_FILE).exists():
+        if (shipped := self.directory / METASTORE_TOKEN_FILE).exists():
             given = given.replaced(Credentials.from_bytes(shipped.read_bytes()).tokens)
         names = name_nodes(self.hadoop_site(), other_file_systems())
-        path = self.folder / TOKENS_FILE
+        path = self.directory / TOKENS_FILE
         write_private(path, given.named(addresses(names)).to_bytes())
         os.environ[FILE_VARIABLE] = str(path)
 

@@ -35,7 +35,7 @@ from flowyarn.config.memory import SKEIN_BYTES
 from flowyarn.errors import ClusterError, FlowyarnError
 from flowyarn.hadoop.application_directory import (
     SECRET_FILE,
-    ApplicationFolder,
+    ApplicationDirectory,
     JobManagerAddress,
 )
 from flowyarn.hadoop.archive_leases import renew_lease
@@ -65,7 +65,7 @@ from flowyarn_engine.entrypoint.process import log_file, run_process
 from flowyarn_engine.entrypoint.specification import Specification
 from flowyarn_engine.entrypoint.yarn.container import YarnContainer
 from flowyarn_engine.entrypoint.yarn.supervisor import RESTARTS_VARIABLE, write_outcome
-from flowyarn_engine.entrypoint.yarn.tokens import TokenKeeper, tokens_kept
+from flowyarn_engine.entrypoint.yarn.tokens import DelegationTokenManager, tokens_kept
 from flowyarn_engine.jobmanager.drivers import yarn_rest
 from flowyarn_engine.jobmanager.drivers.yarn import YarnApplication, YarnDriver
 from flowyarn_engine.jobmanager.job_manager import JobManager
@@ -74,7 +74,7 @@ from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
 from flowyarn_engine.jobmanager.monitoring.views import JobView
 from flowyarn_engine.jobmanager.settings import worker_settings
 from flowyarn_engine.jobmanager.storage.failed_call_store import archive_of
-from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_registry import JobRegistry
 from flowyarn_engine.rest.archive_responses import answers
 from flowyarn_engine.rest.listener import RestServer
@@ -112,7 +112,7 @@ async def serve(configuration: Configuration, stop: asyncio.Event) -> None:
         outcome = Outcome("FAILED", str(error))
     if outcome is not None:
         logger.info("the application ends status=%s", outcome.status)
-        write_outcome(container.folder, outcome.status, outcome.diagnostics)
+        write_outcome(container.directory, outcome.status, outcome.diagnostics)
         await asyncio.to_thread(_remove_files, container)
         await yarn.end(outcome.status, outcome.diagnostics)
     yarn.close()
@@ -130,9 +130,9 @@ def _is_successor(container: YarnContainer) -> bool:
 def _remove_files(container: YarnContainer) -> None:
     """Delete the uploaded files, and then the directory by which a client would find them."""
     try:
-        specification = Specification.read(container.folder)
+        specification = Specification.read(container.directory)
         for base in (specification.staging_url, specification.base_url):
-            ApplicationFolder(filesystem(base), base, container.application_id).remove()
+            ApplicationDirectory(filesystem(base), base, container.application_id).remove()
     except FlowyarnError as error:
         logger.warning("Cannot delete the application's files: %s", error)
 
@@ -179,7 +179,7 @@ class _Attempt:
         container: YarnContainer,
         yarn: YarnApplication,
         killed: asyncio.Event,
-        tokens: TokenKeeper | None,
+        tokens: DelegationTokenManager | None,
     ) -> None:
         self._container = container
         self._tokens = tokens
@@ -187,27 +187,31 @@ class _Attempt:
         self._yarn = yarn
         self._killed = killed
         self._told_to_stop = asyncio.Event()
-        self._specification = Specification.read(container.folder)
-        self._secret = read_secret((container.folder / SECRET_FILE).resolve())
+        self._specification = Specification.read(container.directory)
+        self._secret = read_secret((container.directory / SECRET_FILE).resolve())
         self._token = configuration.get(options.REST_TOKEN) or rest_token(self._secret)
         self._encryption = rest_encryption(self._configuration, self._secret, ANYWHERE)
-        self._mode = mode_of(self._specification, container.folder, container.application_id)
-        self._files = asyncio.ensure_future(asyncio.to_thread(self._open_folder))
+        self._mode = mode_of(self._specification, container.directory, container.application_id)
+        self._files = asyncio.ensure_future(asyncio.to_thread(self._open_directory))
 
     async def run(self) -> Outcome | None:
         """Run to the end; how the application is to be ended, None where YARN does that."""
         if _is_successor(self._container):
-            folder = await self._files
+            directory = await self._files
             result_id = self._mode.job_id or self._container.application_id
-            result = await asyncio.to_thread(folder.read_result, result_id)
+            result = await asyncio.to_thread(directory.read_result, result_id)
             if result is not None:
                 logger.info("an earlier attempt has brought the job to its end")
                 return outcome_of_result(result)
-        for leftover in self._container.folder.glob("blobs-*"):
+        for leftover in self._container.directory.glob("blobs-*"):
             shutil.rmtree(leftover, ignore_errors=True)
-        launcher = ProcessLauncher(sys.executable, coordinator_sinks, str(self._container.folder))
+        launcher = ProcessLauncher(
+            sys.executable, coordinator_sinks, str(self._container.directory)
+        )
         try:
-            with tempfile.TemporaryDirectory(prefix="blobs-", dir=self._container.folder) as blobs:
+            with tempfile.TemporaryDirectory(
+                prefix="blobs-", dir=self._container.directory
+            ) as blobs:
                 return await self._serve(launcher, Path(blobs))
         finally:
             await launcher.close()
@@ -244,7 +248,7 @@ class _Attempt:
             epoch=epoch,
             restarts=kept.epoch - 1,
             coordinators=CoordinatorProcesses(launcher, coordinator_sinks),
-            blob_folder=blobs,
+            blob_directory=blobs,
             checkpoints=DefaultStorage(
                 f"{self._specification.base_url}/checkpoints",
                 shared=True,
@@ -261,7 +265,7 @@ class _Attempt:
             ),
             archivist=Archivist(
                 partial(answers, configuration=configuration, logs=_logs(container)),
-                configuration.get(options.ARCHIVE_FOLDER),
+                configuration.get(options.ARCHIVE_DIRECTORY),
             ),
         )
         listeners = rest_sockets(configuration)
@@ -296,7 +300,7 @@ class _Attempt:
             with watching_memory(configuration, SKEIN_BYTES):
                 outcome = await self._until_the_end(job_manager, kept, address, proxied_port)
             if outcome is not None:
-                write_outcome(container.folder, outcome.status, outcome.diagnostics)
+                write_outcome(container.directory, outcome.status, outcome.diagnostics)
             return outcome
         finally:
             leases.cancel()
@@ -312,7 +316,7 @@ class _Attempt:
 
     def _listen(self, control: ControlServer) -> tuple[int, bool]:
         """Bind the RPC port. Return it, and whether the previous JobManager had the same one."""
-        configuration, port_file = self._configuration, self._container.folder / _PORT_FILE
+        configuration, port_file = self._configuration, self._container.directory / _PORT_FILE
         ports = configuration.get(options.YARN_MASTER_PORT)
         if configuration.contains(options.HA_PORT):
             ports = [configuration.get(options.HA_PORT)]
@@ -332,16 +336,16 @@ class _Attempt:
             hint="allow a larger range, such as 50100-50200",
         )
 
-    async def _take_over(self) -> KeptJobs:
+    async def _take_over(self) -> JobPersistence:
         """Become the leader of the application's job store."""
-        folder, storage_dir = await self._files, self._configuration.get(options.HA_STORAGE_DIR)
+        directory, storage_dir = await self._files, self._configuration.get(options.HA_STORAGE_DIR)
         registry = JobRegistry(
             JobRecords(self._specification.base_url),
             self._container.application_id,
             partial(yarn_rest.has_ended, yarn_rest.resource_managers()),
             self._configuration,
         )
-        url = await asyncio.to_thread(folder.job_store, storage_dir)
+        url = await asyncio.to_thread(directory.job_store, storage_dir)
         is_awaited = self._configuration.get(options.YARN_ATTEMPTS) > 1
         return await take_over(url, is_awaited, registry)
 
@@ -383,7 +387,7 @@ class _Attempt:
     async def _until_the_end(
         self,
         job_manager: JobManager,
-        kept: KeptJobs,
+        kept: JobPersistence,
         address: JobManagerAddress,
         proxied_port: int,
     ) -> Outcome | None:
@@ -430,12 +434,12 @@ class _Attempt:
 
     # ------------------------------------------------------------------ what others can see
 
-    def _open_folder(self) -> ApplicationFolder:
-        """The application's folder on HDFS, made (blocks)."""
+    def _open_directory(self) -> ApplicationDirectory:
+        """The application's directory on HDFS, made (blocks)."""
         base = self._specification.base_url
-        folder = ApplicationFolder(filesystem(base), base, self._container.application_id)
-        folder.create()
-        return folder
+        directory = ApplicationDirectory(filesystem(base), base, self._container.application_id)
+        directory.create()
+        return directory
 
     async def _announce(self, address: JobManagerAddress, proxied_port: int) -> None:
         """Say where the JobManager is: on HDFS, to skein's clients, and to YARN's proxies."""
@@ -444,23 +448,23 @@ class _Attempt:
         target = f"http://127.0.0.1:{proxied_port}/{self._prefix}"
         proxy = await self._yarn.add_page(SKEIN_ROUTE, target, "flowyarn")
         address = replace(address, proxy=f"{proxy}/")
-        folder = await self._files
+        directory = await self._files
         await self._mode.wait_until_ready()
-        await asyncio.to_thread(self._write_address, folder, address)
+        await asyncio.to_thread(self._write_address, directory, address)
         await self._yarn.publish(ADDRESS_KEY, address.to_json())
-        logger.info("announced proxy=%s folder=%s", proxy, folder.url)
+        logger.info("announced proxy=%s directory=%s", proxy, directory.url)
 
-    def _write_address(self, folder: ApplicationFolder, address: JobManagerAddress) -> None:
+    def _write_address(self, directory: ApplicationDirectory, address: JobManagerAddress) -> None:
         authority = self._encryption.authority if self._encryption else b""
-        folder.write_credentials(self._token, authority)
-        folder.write_address(address)
+        directory.write_credentials(self._token, authority)
+        directory.write_address(address)
 
     async def _keep(self, job: JobView) -> None:
         result = result_of(job, self._container.application_id)
-        folder = await self._files
+        directory = await self._files
         if (failed_calls := await asyncio.to_thread(archive_of, job.id)) is not None:
-            await asyncio.to_thread(folder.write_failed_calls, job.id, failed_calls)
-        await asyncio.to_thread(folder.write_result, result)
+            await asyncio.to_thread(directory.write_failed_calls, job.id, failed_calls)
+        await asyncio.to_thread(directory.write_result, result)
 
 
 def in_container(configuration: Configuration, container: YarnContainer) -> Configuration:
@@ -469,7 +473,7 @@ def in_container(configuration: Configuration, container: YarnContainer) -> Conf
         options.JOBMANAGER_ADDRESS.key: container.host,
         options.JOBMANAGER_PORT.key: "0",
         options.REST_ADDRESS.key: container.host,
-        options.SECRET_FILE.key: str((container.folder / SECRET_FILE).resolve()),
+        options.SECRET_FILE.key: str((container.directory / SECRET_FILE).resolve()),
     }
     for option, value in (
         (options.JOBMANAGER_BIND_HOST, ANYWHERE),
@@ -486,7 +490,7 @@ def main() -> int:
     container = YarnContainer.current()
     container.settle_in("jobmanager")
     # Failed calls go with the container: clients get them from HDFS.
-    os.environ[FAILED_CALLS_VARIABLE] = str(container.folder / "failed-calls")
+    os.environ[FAILED_CALLS_VARIABLE] = str(container.directory / "failed-calls")
     return run_process("jobmanager", serve)
 
 

@@ -75,11 +75,11 @@ class CrashPolicy:
         return GiveUp.ATTEMPT if self._was_stable and self._backoff_s else GiveUp.APPLICATION
 
 
-def write_outcome(folder: Path, status: str, diagnostics: str) -> None:
+def write_outcome(directory: Path, status: str, diagnostics: str) -> None:
     """Record how the application ends. From now on the JobManager is not restarted."""
-    partial = folder / f"{_OUTCOME_FILE}.partial"
+    partial = directory / f"{_OUTCOME_FILE}.partial"
     partial.write_text(json.dumps([status, diagnostics]))
-    partial.replace(folder / _OUTCOME_FILE)
+    partial.replace(directory / _OUTCOME_FILE)
 
 
 def main(arguments: Sequence[str]) -> int:

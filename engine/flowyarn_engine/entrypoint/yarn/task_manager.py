@@ -28,7 +28,7 @@ def in_container(configuration: Configuration, container: YarnContainer) -> Conf
     return task_manager.requested_by_job_manager(
         configuration,
         host=container.host,
-        folder=container.folder,
+        directory=container.directory,
         secret=Path(SECRET_FILE).resolve(),
     )
 

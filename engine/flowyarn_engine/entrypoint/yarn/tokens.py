@@ -18,7 +18,7 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ClusterError
 from flowyarn.hadoop.application_directory import KEYTAB_FILE, KRB5_FILE
-from flowyarn.hadoop.hdfs import patience_s
+from flowyarn.hadoop.hdfs import retry_timeout_s
 from flowyarn.hadoop.security.gssapi import Keytab
 from flowyarn.hadoop.security.namenode_rpc import NameNode
 from flowyarn.hadoop.security.tokens import (
@@ -67,14 +67,14 @@ def file_systems(site: Mapping[str, str], urls: Iterable[str]) -> Iterator[FileS
         yield FileSystem(f"ha-hdfs:{name}", tuple(filter(None, configured)))
 
 
-def shipped_keytab(folder: Path, principal: str) -> Keytab | None:
+def shipped_keytab(directory: Path, principal: str) -> Keytab | None:
     """The keytab in the JobManager's container; None where the application has none."""
-    path = folder / KEYTAB_FILE
+    path = directory / KEYTAB_FILE
     if not path.exists():
         return None
-    if (folder / KRB5_FILE).exists():
-        os.environ["KRB5_CONFIG"] = str(folder / KRB5_FILE)
-    return Keytab(str(path), principal, str(folder / "kerberos-ticket"))
+    if (directory / KRB5_FILE).exists():
+        os.environ["KRB5_CONFIG"] = str(directory / KRB5_FILE)
+    return Keytab(str(path), principal, str(directory / "kerberos-ticket"))
 
 
 class TokenSource:
@@ -135,7 +135,7 @@ def for_service(token: Token, service: str) -> Token:
     return replace(token, alias=service.encode(), service=service)
 
 
-class TokenKeeper:
+class DelegationTokenManager:
     """Keeps the tokens of this container, and of all TaskManagers, good.
 
     Args:
@@ -168,14 +168,14 @@ class TokenKeeper:
         for link in self._links:
             link.send(self._message)
 
-    async def begin(self, patience_s: float) -> float:
+    async def begin(self, retry_timeout_s: float) -> float:
         """Replace the tokens, as `renew` does; a NameNode that serves is waited for."""
         waited_s = 0.0
         while True:
             try:
                 return await self.renew()
             except ClusterError as error:
-                if waited_s >= patience_s:
+                if waited_s >= retry_timeout_s:
                     raise
                 logger.warning("no tokens for HDFS yet: %s", error)
             await asyncio.sleep(RETRY_MIN_S)
@@ -219,7 +219,7 @@ class TokenKeeper:
 @asynccontextmanager
 async def tokens_kept(
     configuration: Configuration, container: YarnContainer
-) -> AsyncIterator[TokenKeeper | None]:
+) -> AsyncIterator[DelegationTokenManager | None]:
     """Log in by the application's keytab, and keep its tokens good meanwhile; None: it has none.
 
     The token for a Hive Metastore is kept good either way.
@@ -228,16 +228,16 @@ async def tokens_kept(
         ClusterError: HDFS gives no tokens.
     """
     principal = configuration.get(options.KERBEROS_PRINCIPAL) or ""
-    keytab = shipped_keytab(container.folder, principal)
+    keytab = shipped_keytab(container.directory, principal)
     await asyncio.to_thread(yarn_rest.log_in, keytab)
     keeper, running = None, []
     if keytab is not None:
         site = container.hadoop_site()
         systems = file_systems(site, [site.get("fs.defaultFS", ""), *other_file_systems()])
-        keeper = TokenKeeper(
+        keeper = DelegationTokenManager(
             TokenSource(keytab, container.user, systems, site).fetch, SystemClock()
         )
-        running.append(asyncio.ensure_future(keeper.run(await keeper.begin(patience_s()))))
+        running.append(asyncio.ensure_future(keeper.run(await keeper.begin(retry_timeout_s()))))
     hand_out = keeper.hand_out if keeper else None
     running.append(asyncio.ensure_future(keep_metastore_token(container.user, keytab, hand_out)))
     try:

@@ -108,7 +108,7 @@ class ChunkFetched(Struct, frozen=True):
     event: pb.OperatorEvent
 
 
-class CoordinatorsSaid(Struct, frozen=True):
+class CoordinatorNotification(Struct, frozen=True):
     """A job's coordinators have something to say about starting, or about a checkpoint."""
 
     job_id: str
@@ -116,7 +116,7 @@ class CoordinatorsSaid(Struct, frozen=True):
     at_ms: int
 
 
-class StorageSaid(Struct, frozen=True):
+class StorageResult(Struct, frozen=True):
     """Something was done where a job's checkpoints are kept."""
 
     job_id: str
@@ -145,9 +145,9 @@ Event = (
     | TimerFired
     | CoordinatorSent
     | ChunkFetched
-    | CoordinatorsSaid
+    | CoordinatorNotification
     | CoordinatorsEnded
-    | StorageSaid
+    | StorageResult
     | working.WorkerAllocated
     | working.WorkerEnded
     | working.WorkersWait

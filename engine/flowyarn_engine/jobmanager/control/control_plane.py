@@ -26,16 +26,16 @@ from flowyarn_engine.jobmanager.control.control_messages import (
     ClientLost,
     Command,
     ConnectionEnded,
+    CoordinatorNotification,
     CoordinatorsEnded,
     CoordinatorSent,
-    CoordinatorsSaid,
     Disconnect,
     Event,
     ExpectSlots,
     Received,
     Send,
     Settings,
-    StorageSaid,
+    StorageResult,
     SubmitJob,
     SuspendJob,
     TaskManagerLost,
@@ -45,7 +45,7 @@ from flowyarn_engine.jobmanager.control.control_messages import (
 from flowyarn_engine.jobmanager.control.dispatcher import Dispatcher
 from flowyarn_engine.jobmanager.jobmaster import job_messages as jobs
 from flowyarn_engine.jobmanager.jobmaster.checkpoint_settings import JobCheckpointSettings
-from flowyarn_engine.jobmanager.jobmaster.health_monitor import Examiner
+from flowyarn_engine.jobmanager.jobmaster.health_monitor import JobHealthMonitor
 from flowyarn_engine.jobmanager.jobmaster.job_master import (
     DEPLOYMENT_TIMER,
     RESTART_TIMER,
@@ -73,7 +73,7 @@ __all__ = [
     "ControlPlane",
     "CoordinatorSent",
     "CoordinatorsEnded",
-    "CoordinatorsSaid",
+    "CoordinatorNotification",
     "Disconnect",
     "Event",
     "ExpectSlots",
@@ -81,7 +81,7 @@ __all__ = [
     "Received",
     "Send",
     "Settings",
-    "StorageSaid",
+    "StorageResult",
     "SubmitJob",
     "SuspendJob",
     "TaskManagerLost",
@@ -121,7 +121,7 @@ class ControlPlane:
         self.workers = None if settings.workers is None else Workers(settings.workers)
         self.heartbeats: HeartbeatMonitor[str] = HeartbeatMonitor(settings.heartbeat_timeout_ms)
         self.statistics: dict[str, pb.TaskManagerHeartbeat] = {}
-        self._examiner = Examiner()
+        self._examiner = JobHealthMonitor()
         self._strategies = strategies
         self._checkpoints = checkpoints or (lambda graph: None)
         self._connection_of: dict[str, int] = {}
@@ -179,11 +179,11 @@ class ControlPlane:
                 self._timer_fired(event)
             case CoordinatorSent() | ChunkFetched():
                 self._to_job(event.event.job_id, jobs.CoordinatorEvent(event.event))
-            case CoordinatorsSaid():
-                said = jobs.CoordinatorsSaid(event.message, event.at_ms)
+            case CoordinatorNotification():
+                said = jobs.CoordinatorNotification(event.message, event.at_ms)
                 self._to_job(event.job_id, said)
-            case StorageSaid():
-                self._to_job(event.job_id, jobs.StorageSaid(event.answer, event.at_ms))
+            case StorageResult():
+                self._to_job(event.job_id, jobs.StorageResult(event.answer, event.at_ms))
             case CoordinatorsEnded():
                 ended = jobs.CoordinatorsEnded(event.reason, event.at_ms)
                 self._to_job(event.job_id, ended)
@@ -234,7 +234,7 @@ class ControlPlane:
             return
         if resource_id is None:
             return
-        self.heartbeats.handle(heartbeat.Heard(resource_id, event.at_ms))
+        self.heartbeats.handle(heartbeat.HeartbeatReceived(resource_id, event.at_ms))
         match field:
             case "slot_allocated":
                 offer = message.slot_allocated.offer
@@ -250,7 +250,7 @@ class ControlPlane:
                 reported = jobs.TaskReported(resource_id, update.state, event.at_ms)
                 self._to_job(update.job_id, reported)
             case "for_job":
-                said = jobs.SlotSaid(resource_id, message.for_job.message, event.at_ms)
+                said = jobs.SlotMessageReceived(resource_id, message.for_job.message, event.at_ms)
                 self._to_job(message.for_job.job_id, said)
             case "heartbeat":
                 self._statistics(resource_id, message.heartbeat)
@@ -377,7 +377,7 @@ class ControlPlane:
         self._inner += self.dispatcher.handle(dispatching.Expire(at_ms))
         self._examiner.examine(self.dispatcher.jobs(), at_ms)
         for command in self.heartbeats.handle(heartbeat.Tick(at_ms)):
-            if isinstance(command, heartbeat.Silent):
+            if isinstance(command, heartbeat.HeartbeatTimedOut):
                 seconds = command.silent_ms / 1000
                 self._lost(command.peer, f"silent for {seconds:.0f} s (heartbeat.timeout)")
             else:

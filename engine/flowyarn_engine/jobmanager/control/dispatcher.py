@@ -157,7 +157,7 @@ class Dispatcher:
         entry = _entry(graph)
         for master in self._masters.values() if entry else ():
             if not master.status.is_terminal_state() and _entry(master.graph) == entry:
-                return f"job {master.job_id} runs for it already; was the folder applied twice?"
+                return f"job {master.job_id} runs for it already; was the directory applied twice?"
         return None
 
     def judge(
@@ -180,12 +180,12 @@ def _start_ms(master: JobMaster) -> int:
 
 
 def _entry(graph: graph_pb.JobGraph) -> tuple[str, str] | None:
-    """The folder and the entry that `flow apply` has started a job for."""
+    """The directory and the entry that `flow apply` has started a job for."""
     applied = graph.configuration.get(APPLIED, "")
     if not applied:
         return None
     said = json.loads(applied)
-    return said["folder"], said["name"]
+    return said["directory"], said["name"]
 
 
 def _problem(graph: graph_pb.JobGraph) -> str | None:

@@ -58,9 +58,9 @@ class ExpectedSlots:
     async def _wait_free(self, job_id: str, count: int) -> None:
         """Wait until so many slots are free, for as long as a job waits for its slots."""
         master = self._plane.dispatcher.master(job_id)
-        patience_s = self._plane.slot_request_timeout_ms(job_id) / 1000
+        retry_timeout_s = self._plane.slot_request_timeout_ms(job_id) / 1000
         try:
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout(retry_timeout_s):
                 while (
                     self._plane.resources.free_slots() < count
                     and not master.status.is_terminal_state()
@@ -70,6 +70,6 @@ class ExpectedSlots:
             reason = self._plane.workers.waiting_reason() if self._plane.workers else ""
             raise ClusterError(
                 f"job {job_id} keeps its parallelism",
-                detail=f"{count} slots more did not come within {patience_s:g} s "
+                detail=f"{count} slots more did not come within {retry_timeout_s:g} s "
                 f"({options.SLOT_REQUEST_TIMEOUT.key}): {reason}",
             ) from None

@@ -183,10 +183,10 @@ def _find_queue(info: dict[str, Any], queue: str) -> dict[str, Any] | None:
     return info if queue in (info.get("queueName"), info.get("queuePath")) else None
 
 
-def resource_managers(configuration_folder: str | None = None) -> list[str]:
+def resource_managers(configuration_directory: str | None = None) -> list[str]:
     """The addresses of the ResourceManagers' REST, by yarn-site.xml in `HADOOP_CONF_DIR`."""
-    folder = configuration_folder or os.environ.get("HADOOP_CONF_DIR") or ""
-    values = read_site(Path(folder) / "yarn-site.xml") if folder else {}
+    directory = configuration_directory or os.environ.get("HADOOP_CONF_DIR") or ""
+    values = read_site(Path(directory) / "yarn-site.xml") if directory else {}
     https = values.get("yarn.http.policy") == "HTTPS_ONLY"
     ids = [part.strip() for part in values.get("yarn.resourcemanager.ha.rm-ids", "").split(",")]
     suffixes = [f".{one}" for one in ids if one] or [""]

@@ -42,14 +42,14 @@ class DefaultStorage(Struct, frozen=True):
     """Where checkpoints go if nobody has said where.
 
     Attributes:
-        folder: a path or URL that the JobManager reaches.
+        directory: a path or URL that the JobManager reaches.
         shared: TaskManagers reach it too.
-        among_others: it lies where other users may make folders too: it has to be this user's.
+        among_others: it lies where other users may make directories too: it has to be this user's.
         savepoints: the same for savepoints; "": there is no such place.
         dead_letters: A durable directory for dead-letter records; "" if the cluster has none.
     """
 
-    folder: str
+    directory: str
     shared: bool
     among_others: bool = False
     savepoints: str = ""
@@ -57,21 +57,22 @@ class DefaultStorage(Struct, frozen=True):
 
 
 def temporary_storage(configuration: Configuration, shared: bool) -> DefaultStorage:
-    """A folder of this user's among the temporary files; at home, if somebody else has taken that.
+    """A directory of this user's among the temporary files; at home, if somebody else has taken
+    that.
 
     Args:
         configuration: says where those are.
         shared: all TaskManagers are on this machine.
     """
-    folders = configuration.get(options.TMP_DIRS) or ""
-    place = re.split("[,:]", folders)[0].strip() or tempfile.gettempdir()
-    folder = join(place, f"flowyarn-checkpoints-{os.getuid()}")
+    directories = configuration.get(options.TMP_DIRS) or ""
+    place = re.split("[,:]", directories)[0].strip() or tempfile.gettempdir()
+    directory = join(place, f"flowyarn-checkpoints-{os.getuid()}")
     with suppress(OSError, RuntimeError):  # Path.home raises RuntimeError for a user without a home
-        if Path(folder).lstat().st_uid != os.getuid():
+        if Path(directory).lstat().st_uid != os.getuid():
             home = Path.home() / ".flowyarn"
             home.mkdir(mode=0o700, exist_ok=True)
-            folder = str(home / "checkpoints")
-    return DefaultStorage(folder, shared, True)
+            directory = str(home / "checkpoints")
+    return DefaultStorage(directory, shared, True)
 
 
 class JobCheckpointSettings(Struct, frozen=True):
@@ -81,8 +82,8 @@ class JobCheckpointSettings(Struct, frozen=True):
         schedule: when, and how many may fail; without an interval only those that are asked for,
         at_end: or only one, at the end of all input.
         exactly_once: inputs wait for each other's barriers.
-        folder: the job's own.
-        parent: the folder above it, if that has to be this user's alone; else "".
+        directory: the job's own.
+        parent: the directory above it, if that has to be this user's alone; else "".
         shared: tasks write their state there; else all of it travels to the JobManager.
         inline_bytes_max: a task's state up to this size travels to the JobManager.
         retained: how many complete ones are kept.
@@ -91,13 +92,13 @@ class JobCheckpointSettings(Struct, frozen=True):
         savepoint: the checkpoint or savepoint that the job starts from; "" for none.
         savepoints: where savepoints of it go if nobody says it; "" for nowhere.
         incremental: files of state that never change are stored once for all checkpoints.
-        left_bytes_max: how much all jobs together may leave beside `folder`; None: no limit.
+        left_bytes_max: how much all jobs together may leave beside `directory`; None: no limit.
         mode: The permissions of the directories of its checkpoints and savepoints.
     """
 
     schedule: CheckpointSettings
     exactly_once: bool
-    folder: str
+    directory: str
     parent: str
     shared: bool
     inline_bytes_max: int
@@ -156,12 +157,12 @@ def checkpoint_settings(
     if graph.batch and not graph.savepoint_path and not at_end:
         return None
     failures_max = LAST_FAILURES_MAX if at_end else job.get(options.CHECKPOINT_FAILURES)
-    folder = get(options.CHECKPOINT_DIR)
-    if folder:
-        # The path is made absolute, since tasks have other working folders than the JobManager.
-        folder = absolute(folder)
-    is_ours = folder in (None, "", absolute(default.folder)) and is_local(default.folder)
-    shared = get(options.CHECKPOINT_STORAGE) != "jobmanager" and (bool(folder) or default.shared)
+    directory = get(options.CHECKPOINT_DIR)
+    if directory:
+        # The path is made absolute, since tasks have other working directories than the JobManager.
+        directory = absolute(directory)
+    is_ours = directory in (None, "", absolute(default.directory)) and is_local(default.directory)
+    shared = get(options.CHECKPOINT_STORAGE) != "jobmanager" and (bool(directory) or default.shared)
     if shared:
         inline = get(options.CHECKPOINT_INLINE_BYTES)
     else:
@@ -175,8 +176,8 @@ def checkpoint_settings(
             on_demand=interval is None and not graph.batch,
         ),
         exactly_once=job.get(options.CHECKPOINT_MODE) == "EXACTLY_ONCE",
-        folder=join(folder or default.folder, graph.job_id),
-        parent=default.folder if default.among_others and not folder else "",
+        directory=join(directory or default.directory, graph.job_id),
+        parent=default.directory if default.among_others and not directory else "",
         shared=shared,
         inline_bytes_max=inline,
         retained=get(options.CHECKPOINTS_RETAINED),
@@ -207,7 +208,7 @@ def set_dead_letter_options(
     both = Configuration(cluster)
     both.add_all(job)
     directory = configured_dead_letter_directory(both) or default.dead_letters
-    if not directory and default.shared and is_local(default.folder):
+    if not directory and default.shared and is_local(default.directory):
         directory = local_dead_letter_directory()
     if not directory:
         raise ConfigurationError(

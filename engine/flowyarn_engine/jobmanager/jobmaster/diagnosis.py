@@ -96,7 +96,7 @@ class Finding(Struct, frozen=True):
 # ------------------------------------------------------------------------------------- figures
 
 
-class LateFigures(Struct, frozen=True):
+class LateStats(Struct, frozen=True):
     """Records that a subtask has dropped as late, with no pause of LATE_PAUSE_MS between them.
 
     Attributes:
@@ -110,7 +110,7 @@ class LateFigures(Struct, frozen=True):
     last_ms: int
 
 
-class MemoryFigures(Struct, frozen=True):
+class MemoryStats(Struct, frozen=True):
     """A slot that occupies MEMORY_NEAR of its limit or more, and since when."""
 
     used_bytes: int
@@ -118,7 +118,7 @@ class MemoryFigures(Struct, frozen=True):
     since_ms: int
 
 
-class BlockedFigures(Struct, frozen=True):
+class BlockedStats(Struct, frozen=True):
     """A call that does not return. See `BlockedCall` in control.proto.
 
     Attributes:
@@ -132,7 +132,7 @@ class BlockedFigures(Struct, frozen=True):
     holds_gil: bool = False
 
 
-class StorageFigures(Struct, frozen=True):
+class StorageStats(Struct, frozen=True):
     """A checkpoint directory that cannot be "read" or "written", and since when."""
 
     directory: str
@@ -140,7 +140,7 @@ class StorageFigures(Struct, frozen=True):
     since_ms: int
 
 
-class SubtaskFigures(Struct, frozen=True):
+class SubtaskStats(Struct, frozen=True):
     """A subtask that runs, or has ended: then it has the last watermark, and nothing to do.
 
     Attributes:
@@ -176,8 +176,8 @@ class SubtaskFigures(Struct, frozen=True):
     least_pending: float = 0.0
     least_pending_ms: int = 0
     waits: float = 0.0
-    late: LateFigures | None = None
-    memory: MemoryFigures | None = None
+    late: LateStats | None = None
+    memory: MemoryStats | None = None
     memory_samples: tuple[tuple[int, int], ...] = ()
     memory_limit: int = 0
 
@@ -196,16 +196,16 @@ class Input(Struct, frozen=True):
     direct: bool = False
 
 
-class VertexFigures(Struct, frozen=True):
+class VertexStats(Struct, frozen=True):
     """A vertex with all its subtasks."""
 
     id: str
     name: str
     inputs: tuple[Input, ...]
-    subtasks: tuple[SubtaskFigures, ...]
+    subtasks: tuple[SubtaskStats, ...]
 
 
-class ErrorFigures(Struct, frozen=True):
+class ErrorStats(Struct, frozen=True):
     """Why a job was restarted.
 
     Attributes:
@@ -218,7 +218,7 @@ class ErrorFigures(Struct, frozen=True):
     at_ms: int
 
 
-class CheckpointFigures(Struct, frozen=True):
+class CheckpointStats(Struct, frozen=True):
     """How a job takes checkpoints.
 
     Attributes:
@@ -234,7 +234,7 @@ class CheckpointFigures(Struct, frozen=True):
     failed: bool = False
 
 
-class JobFigures(Struct, frozen=True):
+class JobStats(Struct, frozen=True):
     """A job at one moment.
 
     Attributes:
@@ -244,7 +244,7 @@ class JobFigures(Struct, frozen=True):
         vertices: those before a vertex come before it.
         checkpoints: None: it takes none by itself.
         state_bytes: how large its state was, every SIZE_EVERY_MS, the newest last.
-        put_aside: how many records are put aside because functions fail on them.
+        dead_letter: how many records are put aside because functions fail on them.
         blocked: The calls that do not return.
         storage: None if no request to the checkpoint storage is outstanding.
     """
@@ -252,19 +252,19 @@ class JobFigures(Struct, frozen=True):
     now_ms: int
     runs_since_ms: int | None = None
     restarts: int = 0
-    errors: tuple[ErrorFigures, ...] = ()
-    vertices: tuple[VertexFigures, ...] = ()
-    checkpoints: CheckpointFigures | None = None
+    errors: tuple[ErrorStats, ...] = ()
+    vertices: tuple[VertexStats, ...] = ()
+    checkpoints: CheckpointStats | None = None
     state_bytes: tuple[int, ...] = ()
-    put_aside: int = 0
-    blocked: tuple[BlockedFigures, ...] = ()
-    storage: StorageFigures | None = None
+    dead_letter: int = 0
+    blocked: tuple[BlockedStats, ...] = ()
+    storage: StorageStats | None = None
 
 
-def diagnose(job: JobFigures) -> tuple[Finding, ...]:
+def diagnose(job: JobStats) -> tuple[Finding, ...]:
     """What is wrong with a job, the gravest first."""
     stalls = [*_blocked(job), *_storage(job)]
-    findings = [*stalls, *_same_error(job), *_put_aside(job)]
+    findings = [*stalls, *_same_error(job), *_dead_letter(job)]
     if job.runs_since_ms is None:
         return tuple(findings)
     findings += [*_memory(job)] or [*_memory_growth(job)]
@@ -280,7 +280,7 @@ def diagnose(job: JobFigures) -> tuple[Finding, ...]:
 # --------------------------------------------------------------------------------------- rules
 
 
-def _blocked(job: JobFigures) -> Iterator[Finding]:
+def _blocked(job: JobStats) -> Iterator[Finding]:
     """A call has not returned for BLOCKED_MS. Each location is reported once."""
     calls = sorted(job.blocked, key=lambda call: (not call.task, -call.duration_ms))
     locations = set()
@@ -300,7 +300,7 @@ def _blocked(job: JobFigures) -> Iterator[Finding]:
         yield Finding("blocked", sentence, advice, job.now_ms - call.duration_ms)
 
 
-def _storage(job: JobFigures) -> Iterator[Finding]:
+def _storage(job: JobStats) -> Iterator[Finding]:
     """The checkpoint storage has failed or not answered for CONFIRMED_MS."""
     storage = job.storage
     if storage is not None and job.now_ms - storage.since_ms >= CONFIRMED_MS:
@@ -313,7 +313,7 @@ def _storage(job: JobFigures) -> Iterator[Finding]:
         )
 
 
-def _watermark_origins(job: JobFigures, vertex: VertexFigures) -> list[_Part]:
+def _watermark_origins(job: JobStats, vertex: VertexStats) -> list[_Part]:
     """Return the subtask that generates the watermark of a vertex, as a list of at most one."""
     upstream = _parts_behind(vertex, {other.id: other for other in job.vertices})
     own = [(vertex, min(vertex.subtasks, key=lambda subtask: _event_time_of((vertex, subtask))))]
@@ -321,7 +321,7 @@ def _watermark_origins(job: JobFigures, vertex: VertexFigures) -> list[_Part]:
     return [part for part in parts if part[1].watermark not in (None, MAX_WATERMARK)][:1]
 
 
-def _seconds(job: JobFigures) -> Iterator[Finding]:
+def _seconds(job: JobStats) -> Iterator[Finding]:
     """Windows or timers wait for a watermark that is a plausible time in seconds."""
     assert job.runs_since_ms is not None, "only running jobs have watermarks"
     if job.now_ms - job.runs_since_ms < CONFIRMED_MS:
@@ -342,7 +342,7 @@ def _seconds(job: JobFigures) -> Iterator[Finding]:
                 return
 
 
-def _future_timestamp(job: JobFigures) -> Iterator[Finding]:
+def _future_timestamp(job: JobStats) -> Iterator[Finding]:
     """A watermark has jumped ahead of the records, and has not moved for CONFIRMED_MS."""
     for vertex in job.vertices:
         late = [subtask.late for subtask in vertex.subtasks if subtask.late is not None]
@@ -369,7 +369,7 @@ def _future_timestamp(job: JobFigures) -> Iterator[Finding]:
                 return
 
 
-def _memory_growth(job: JobFigures) -> Iterator[Finding]:
+def _memory_growth(job: JobStats) -> Iterator[Finding]:
     """A slot's memory grows steadily toward its limit. The first such slot is named."""
     for vertex in job.vertices:
         for index, subtask in enumerate(vertex.subtasks):
@@ -397,7 +397,7 @@ def _memory_growth(job: JobFigures) -> Iterator[Finding]:
                 return
 
 
-def _same_error(job: JobFigures) -> Iterator[Finding]:
+def _same_error(job: JobStats) -> Iterator[Finding]:
     """The job was restarted ERRORS_MIN times for one error.
 
     Ends ERRORS_MS after the last of them, or with another error.
@@ -422,10 +422,10 @@ def _same_error(job: JobFigures) -> Iterator[Finding]:
     yield Finding("same-error", told, advice, same[0].at_ms)
 
 
-def _put_aside(job: JobFigures) -> Iterator[Finding]:
+def _dead_letter(job: JobStats) -> Iterator[Finding]:
     """Records are put aside. Does not end: somebody has to look at them."""
-    if job.put_aside:
-        records = "1 record is" if job.put_aside == 1 else f"{job.put_aside:,} records are"
+    if job.dead_letter:
+        records = "1 record is" if job.dead_letter == 1 else f"{job.dead_letter:,} records are"
         yield Finding(
             "put-aside",
             f"{records} put aside: a function fails on them",
@@ -434,7 +434,7 @@ def _put_aside(job: JobFigures) -> Iterator[Finding]:
         )
 
 
-def _event_time(job: JobFigures) -> Iterator[Finding]:
+def _event_time(job: JobStats) -> Iterator[Finding]:
     """Timers or windows wait for event time, which stands still for STANDS_STILL_MS.
 
     That of others must go on, or records come, and then it takes WAITS_MS: old files are not in
@@ -461,10 +461,10 @@ def _event_time(job: JobFigures) -> Iterator[Finding]:
             yield _held_back(job, source, subtask)
 
 
-_Part = tuple[VertexFigures, SubtaskFigures]
+_Part = tuple[VertexStats, SubtaskStats]
 
 
-def _parts_behind(vertex: VertexFigures, by_id: dict[str, VertexFigures]) -> list[list[_Part]]:
+def _parts_behind(vertex: VertexStats, by_id: dict[str, VertexStats]) -> list[list[_Part]]:
     """The way from a vertex to the source that its event time waits for.
 
     Each step has those whose watermarks are combined, the one that is behind first.
@@ -478,7 +478,7 @@ def _parts_behind(vertex: VertexFigures, by_id: dict[str, VertexFigures]) -> lis
     return way
 
 
-def _parts(vertex: VertexFigures, by_id: dict[str, VertexFigures]) -> list[_Part]:
+def _parts(vertex: VertexStats, by_id: dict[str, VertexStats]) -> list[_Part]:
     """The subtasks whose watermarks a vertex combines; of a direct edge the one that is behind."""
     found: list[_Part] = []
     for edge in vertex.inputs:
@@ -498,11 +498,11 @@ def _event_time_of(part: _Part) -> tuple[int, int]:
     return NO_TIMESTAMP if one.watermark is None else one.watermark, -one.watermark_since_ms
 
 
-def _is_silent(job: JobFigures, subtask: SubtaskFigures) -> bool:
+def _is_silent(job: JobStats, subtask: SubtaskStats) -> bool:
     return job.now_ms - subtask.records_since_ms >= STANDS_STILL_MS
 
 
-def _held_back(job: JobFigures, source: VertexFigures, subtask: SubtaskFigures) -> Finding:
+def _held_back(job: JobStats, source: VertexStats, subtask: SubtaskStats) -> Finding:
     since_ms = subtask.watermark_since_ms
     told = f"Event time stands still for {_span(job.now_ms - since_ms)}: it waits for {source.name}"
     if len(source.subtasks) > 1:
@@ -518,7 +518,7 @@ def _held_back(job: JobFigures, source: VertexFigures, subtask: SubtaskFigures) 
     return Finding("event-time", told, advice, since_ms)
 
 
-def _bottleneck(job: JobFigures) -> Iterator[Finding]:
+def _bottleneck(job: JobStats) -> Iterator[Finding]:
     """A vertex waits for room for WAITS_MS, and one behind it is busy and does not wait itself.
 
     Ends when the former waits no more. Not told while a source catches up.
@@ -543,7 +543,7 @@ def _bottleneck(job: JobFigures) -> Iterator[Finding]:
         yield Finding("bottleneck", f"{told}: {share}", advice, since_ms)
 
 
-def _skew(vertex: VertexFigures, busiest: SubtaskFigures) -> tuple[str, str]:
+def _skew(vertex: VertexStats, busiest: SubtaskStats) -> tuple[str, str]:
     """How the load is spread, and what helps."""
     number, total = vertex.subtasks.index(busiest) + 1, len(vertex.subtasks)
     records = sum(one.records for one in vertex.subtasks)
@@ -565,7 +565,7 @@ def _skew(vertex: VertexFigures, busiest: SubtaskFigures) -> tuple[str, str]:
     return uneven, "put `.rebalance()` before it"
 
 
-def _falls_behind(job: JobFigures) -> Iterator[Finding]:
+def _falls_behind(job: JobStats) -> Iterator[Finding]:
     """More waits for a source than ever in BEHIND_MS, by what comes in within BEHIND_S.
 
     Ends when there is less again: a source that works off a backlog has the least all the time.
@@ -592,7 +592,7 @@ def _falls_behind(job: JobFigures) -> Iterator[Finding]:
         )
 
 
-def _late(job: JobFigures) -> Iterator[Finding]:
+def _late(job: JobStats) -> Iterator[Finding]:
     """A vertex has dropped LATE_SHARE of its records as late, over LATE_MS or more.
 
     Ends LATE_PAUSE_MS after the last one, or when their share is smaller.
@@ -615,7 +615,7 @@ def _late(job: JobFigures) -> Iterator[Finding]:
         )
 
 
-def _memory(job: JobFigures) -> Iterator[Finding]:
+def _memory(job: JobStats) -> Iterator[Finding]:
     """A slot has occupied MEMORY_NEAR of its limit for MEMORY_MS; the fullest one is named.
 
     Ends when it occupies less.
@@ -639,7 +639,7 @@ def _memory(job: JobFigures) -> Iterator[Finding]:
         )
 
 
-def _state(job: JobFigures) -> Iterator[Finding]:
+def _state(job: JobStats) -> Iterator[Finding]:
     """State has grown all day: it was more each time, and is GROWN times as much.
 
     Ends with the first time that it is not more than before.
@@ -660,7 +660,7 @@ def _state(job: JobFigures) -> Iterator[Finding]:
     )
 
 
-def _checkpoint(job: JobFigures, runs_since_ms: int) -> Iterator[Finding]:
+def _checkpoint(job: JobStats, runs_since_ms: int) -> Iterator[Finding]:
     """None was complete for a minute and the time in which MISSED are due.
 
     Ends with the next one that is complete. A restart begins anew.

@@ -19,16 +19,16 @@ from flowyarn.system.text import shortened
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
 from flowyarn_engine.jobmanager.jobmaster import diagnosis
 from flowyarn_engine.jobmanager.jobmaster.diagnosis import (
-    BlockedFigures,
-    CheckpointFigures,
-    ErrorFigures,
+    BlockedStats,
+    CheckpointStats,
+    ErrorStats,
     Input,
-    JobFigures,
-    LateFigures,
-    MemoryFigures,
-    StorageFigures,
-    SubtaskFigures,
-    VertexFigures,
+    JobStats,
+    LateStats,
+    MemoryStats,
+    StorageStats,
+    SubtaskStats,
+    VertexStats,
 )
 from flowyarn_engine.jobmanager.jobmaster.execution_graph import Execution
 from flowyarn_engine.jobmanager.jobmaster.job_failures import raised_at
@@ -61,12 +61,12 @@ class _Past(Struct):
     least_pending_ms: int = 0
     dropped: float = 0.0
     taken: float = 0.0
-    late: LateFigures | None = None
-    memory: MemoryFigures | None = None
+    late: LateStats | None = None
+    memory: MemoryStats | None = None
     memory_samples: tuple[tuple[int, int], ...] = ()
 
 
-class Examiner:
+class JobHealthMonitor:
     """Looks at jobs now and then, and leaves with each what is wrong (`JobMaster.findings`)."""
 
     def __init__(self) -> None:
@@ -93,21 +93,21 @@ class Examiner:
 
     def _storage(
         self, master: JobMaster, previous: tuple[int, int] | None, now_ms: int
-    ) -> StorageFigures | None:
+    ) -> StorageStats | None:
         checkpoints = master.checkpoints
         if checkpoints is None or not checkpoints.storage_waits:
             return None
         successes = checkpoints.storage_successes
         since_ms = previous[1] if previous and previous[0] == successes else now_ms
         self._storage_waits[master.job_id] = successes, since_ms
-        return StorageFigures(checkpoints.settings.folder, checkpoints.storage_waits, since_ms)
+        return StorageStats(checkpoints.settings.directory, checkpoints.storage_waits, since_ms)
 
-    def _figures(self, master: JobMaster, before: dict[str, _Past], now_ms: int) -> JobFigures:
+    def _figures(self, master: JobMaster, before: dict[str, _Past], now_ms: int) -> JobStats:
         causes = [one for one in master.failures.restart_causes if not _is_rescaling(one)]
         errors = tuple(map(_error, causes))
         current = [one.current for one in master.executions.subtasks()]
         if master.graph.batch or any(one.state not in _THERE for one in current):
-            return JobFigures(now_ms, None, master.restarts, errors, put_aside=master.put_aside)
+            return JobStats(now_ms, None, master.restarts, errors, dead_letter=master.dead_letter)
         edges: dict[str, list[Input]] = {}
         for edge in master.graph.edges:
             read = Input(
@@ -115,7 +115,7 @@ class Examiner:
             )
             edges.setdefault(edge.target, []).append(read)
         vertices = tuple(
-            VertexFigures(
+            VertexStats(
                 vertex.id,
                 shortened(vertex.name),
                 tuple(edges.get(vertex.id, ())),
@@ -127,7 +127,7 @@ class Examiner:
         last = master.checkpoints and master.checkpoints.history.last_completed
         if last:
             master.trend.add_size(last.state_bytes, now_ms)
-        return JobFigures(
+        return JobStats(
             now_ms,
             runs_since_ms,
             master.restarts,
@@ -135,14 +135,12 @@ class Examiner:
             vertices,
             _checkpoints(master),
             tuple(master.trend.state_bytes),
-            master.put_aside,
+            master.dead_letter,
         )
 
-    def _subtask(
-        self, execution: Execution, before: dict[str, _Past], now_ms: int
-    ) -> SubtaskFigures:
+    def _subtask(self, execution: Execution, before: dict[str, _Past], now_ms: int) -> SubtaskStats:
         if execution.state is ExecutionState.FINISHED:
-            return SubtaskFigures(watermark=MAX_WATERMARK)
+            return SubtaskStats(watermark=MAX_WATERMARK)
         io, values = execution.metrics, execution.values
         watermark = io.output_watermark if io.HasField("output_watermark") else None
         past = before.get(execution.attempt.id)
@@ -167,7 +165,7 @@ class Examiner:
         past.memory = _memory(past.memory, values, now_ms)
         if used := int(values.get("slotMemoryUsed", 0)):
             past.memory_samples = _last_minute((*past.memory_samples, (now_ms, used)))
-        return SubtaskFigures(
+        return SubtaskStats(
             busy=min(values.get("busyTimeMsPerSecond", 0) / 1000, 1.0),
             pressed=pressed,
             pressed_since_ms=past.pressed_since_ms,
@@ -189,7 +187,7 @@ class Examiner:
         )
 
 
-def _blocked(master: JobMaster) -> Iterator[BlockedFigures]:
+def _blocked(master: JobMaster) -> Iterator[BlockedStats]:
     for subtask in master.executions.subtasks():
         execution = subtask.current
         call = execution.blocked
@@ -201,7 +199,7 @@ def _blocked(master: JobMaster) -> Iterator[BlockedFigures]:
             is_caller = call.attempt_id == execution.attempt.id
             task = shortened(subtask.task_name.rpartition("#")[0]) if is_caller else ""
             frames = call.user_frame, call.inner_frame
-            yield BlockedFigures(task, call.duration_ms, *frames, call.holds_gil)
+            yield BlockedStats(task, call.duration_ms, *frames, call.holds_gil)
 
 
 def _last_minute(samples: tuple[tuple[int, int], ...]) -> tuple[tuple[int, int], ...]:
@@ -211,24 +209,22 @@ def _last_minute(samples: tuple[tuple[int, int], ...]) -> tuple[tuple[int, int],
     return samples
 
 
-def _late(
-    before: LateFigures | None, dropped: float, taken: float, now_ms: int
-) -> LateFigures | None:
+def _late(before: LateStats | None, dropped: float, taken: float, now_ms: int) -> LateStats | None:
     """The late records so far, with those that were dropped and taken since the last look."""
     if before is None or now_ms - before.last_ms > diagnosis.LATE_PAUSE_MS:
-        return LateFigures(dropped, taken, now_ms, now_ms) if dropped else None
+        return LateStats(dropped, taken, now_ms, now_ms) if dropped else None
     last_ms = now_ms if dropped else before.last_ms
-    return LateFigures(before.dropped + dropped, before.taken + taken, before.first_ms, last_ms)
+    return LateStats(before.dropped + dropped, before.taken + taken, before.first_ms, last_ms)
 
 
 def _memory(
-    before: MemoryFigures | None, values: Mapping[str, float], now_ms: int
-) -> MemoryFigures | None:
+    before: MemoryStats | None, values: Mapping[str, float], now_ms: int
+) -> MemoryStats | None:
     """What a task's slot occupies, if that is near its limit."""
     used, limit = values.get("slotMemoryUsed", 0), values.get("slotMemoryMax", 0)
     if limit <= 0 or used < diagnosis.MEMORY_NEAR * limit:
         return None
-    return MemoryFigures(int(used), int(limit), before.since_ms if before else now_ms)
+    return MemoryStats(int(used), int(limit), before.since_ms if before else now_ms)
 
 
 def _catches_up(past: _Past, pending: float | None, now_ms: int) -> bool:
@@ -249,22 +245,22 @@ def _is_rescaling(record: FailureRecord) -> bool:
     return record.failure.error_class == RESCALING
 
 
-def _error(record: FailureRecord) -> ErrorFigures:
+def _error(record: FailureRecord) -> ErrorStats:
     failure = record.failure
     line = raised_at(failure)
     _, _, arguments = failure.detail.partition(", called with ")
     what = f"{failure.error_class} ({line})" if line else failure.error_class
-    return ErrorFigures(what, arguments, record.at_ms)
+    return ErrorStats(what, arguments, record.at_ms)
 
 
-def _checkpoints(master: JobMaster) -> CheckpointFigures | None:
+def _checkpoints(master: JobMaster) -> CheckpointStats | None:
     checkpoints = master.checkpoints
     if checkpoints is None or not checkpoints.settings.schedule.interval_ms:
         return None
     schedule, history = checkpoints.settings.schedule, checkpoints.history
     last, failed = history.last_completed, history.last_failed
     last_ms = last.ended_ms if last else 0
-    return CheckpointFigures(
+    return CheckpointStats(
         schedule.interval_ms + schedule.min_pause_ms,
         last_ms,
         shortened(history.in_progress.waits_for()) if history.in_progress else "",

@@ -151,12 +151,12 @@ class JobCheckpoints:
         state = event.state
         if state is not None:
             checkpoint_id, savepoint = state.metadata.checkpoint_id, state.metadata.savepoint
-            self.history.restored(checkpoint_id, at_ms, state.folder, savepoint)
+            self.history.restored(checkpoint_id, at_ms, state.directory, savepoint)
 
     def _take(self, state: RestoredState | None) -> None:
         self.restored, self._restore = state, None
         if state is not None:
-            self._restore = Restore(state.metadata, state.folder, self._executions.graph)
+            self._restore = Restore(state.metadata, state.directory, self._executions.graph)
 
     def start_coordinators(self, specs: Iterable[pb.CoordinatorSpec]) -> pb.StartCoordinators:
         """The job's coordinators, with what they and their subtasks had in the checkpoint."""
@@ -186,7 +186,7 @@ class JobCheckpoints:
         """Add to a task's deployment how it takes part in checkpoints, and what it begins with."""
         settings = self.settings
         if settings.enabled:
-            task.checkpointing.folder = settings.folder if settings.shared else ""
+            task.checkpointing.directory = settings.directory if settings.shared else ""
             task.checkpointing.exactly_once = settings.exactly_once
             task.checkpointing.inline_bytes_max = settings.inline_bytes_max
             task.checkpointing.incremental = settings.incremental and settings.shared
@@ -218,7 +218,7 @@ class JobCheckpoints:
     def restored_id(self) -> int:
         """The checkpoint of this job that the run began with; 0: none."""
         state = self.restored
-        if state is None or state.folder.rpartition("/")[0] != self.settings.folder:
+        if state is None or state.directory.rpartition("/")[0] != self.settings.directory:
             return 0
         return state.metadata.checkpoint_id
 
@@ -250,7 +250,7 @@ class JobCheckpoints:
             case "coordinator_snapshot":
                 cut = message.coordinator_snapshot
                 return self.handle(
-                    msg.CoordinatorCut(cut.checkpoint_id, cut.operator_id, cut.state)
+                    msg.CoordinatorSnapshot(cut.checkpoint_id, cut.operator_id, cut.state)
                 )
             case "coordinators_ready" if self.commits and self.restored is not None:
                 # A coordinator is ready only after it has committed what it restored.
@@ -269,7 +269,7 @@ class JobCheckpoints:
         """Somebody wants a savepoint: `SavepointEnded` answers, once."""
         if self._core is None:
             return [msg.SavepointEnded(savepoint, "the job's tasks do not all run")]
-        return self.handle(msg.Asked(savepoint, at_ms))
+        return self.handle(msg.SavepointRequested(savepoint, at_ms))
 
     def _when_all_ended(self, at_ms: int) -> list[Outcome]:
         """After the last task has processed its input, the job may end: with a last checkpoint."""
@@ -289,33 +289,35 @@ class JobCheckpoints:
         outcomes: list[Outcome] = []
         if isinstance(event, msg.Published | msg.NotPublished):
             self.publishing = False
-        if isinstance(event, msg.FolderMade | msg.Published):
+        if isinstance(event, msg.DirectoryCreated | msg.Published):
             self._storage_succeeded("written")
         commands = self._core.handle(event)
         self.history.observe(event, commands)
         for command in commands:
             match command:
-                case msg.MakeFolder() | msg.Sweep():
+                case msg.MakeDirectory() | msg.Sweep():
                     self.has_storage = True
                     outcomes.append(self._use(command))
-                case msg.CutCoordinators(checkpoint_id, operator_ids):
-                    cut = pb.CutCoordinators(checkpoint_id=checkpoint_id, operator_ids=operator_ids)
-                    outcomes.append(self._to_coordinators(pb.ToSlot(cut_coordinators=cut)))
+                case msg.SnapshotCoordinators(checkpoint_id, operator_ids):
+                    cut = pb.SnapshotCoordinators(
+                        checkpoint_id=checkpoint_id, operator_ids=operator_ids
+                    )
+                    outcomes.append(self._to_coordinators(pb.ToSlot(snapshot_coordinators=cut)))
                 case msg.EndSources():
                     outcomes += self._end_sources()
                 case msg.Trigger():
                     outcomes += self._trigger(command)
                 case msg.Publish(checkpoint_id):
                     metadata = self._metadata = self._content(command)
-                    self._is_savepoint = bool(command.savepoint and command.savepoint.folder)
+                    self._is_savepoint = bool(command.savepoint and command.savepoint.directory)
                     self._collected = [*collected(self._executions, metadata, self._complete_id)]
                     self.publishing = True
                     publish = PublishMetadata(checkpoint_id, metadata, command.savepoint)
                     outcomes.append(self._use(publish))
                 case msg.Notify():
                     outcomes += self._notify(command)
-                case msg.SavepointEnded(savepoint, failure) if failure and savepoint.folder:
-                    outcomes += [self._use(DiscardSavepoint(savepoint.folder)), command]
+                case msg.SavepointEnded(savepoint, failure) if failure and savepoint.directory:
+                    outcomes += [self._use(DiscardSavepoint(savepoint.directory)), command]
                 case _:
                     outcomes.append(command)
         # If the job has stopped meanwhile, it will be restored from this checkpoint, so it counts.
@@ -345,7 +347,7 @@ class JobCheckpoints:
             timestamp_ms=command.timestamp_ms,
             stop=savepoint is not None and savepoint.stop,
             drain=savepoint is not None and savepoint.drain,
-            whole=savepoint is not None and savepoint.folder != "",
+            whole=savepoint is not None and savepoint.directory != "",
             base_id=command.base_id,
         )
 
@@ -432,7 +434,7 @@ class JobCheckpoints:
     def _use(self, action: StorageAction) -> UseStorage:
         if isinstance(action, OpenStorage):
             self.storage_waits = self.storage_waits or "read"
-        elif isinstance(action, msg.MakeFolder | PublishMetadata) and action.savepoint is None:
+        elif isinstance(action, msg.MakeDirectory | PublishMetadata) and action.savepoint is None:
             self.storage_waits = "written"
         return UseStorage(self._job_id, action)
 

@@ -26,12 +26,12 @@ from typing import Final
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import StateError
 from flowyarn_engine.checkpoint.messages import (
+    CheckpointRequested,
     EndJob,
     FailJob,
     Savepoint,
     SavepointEnded,
     TimerFired,
-    Wanted,
 )
 from flowyarn_engine.checkpoint.retained import goes_on_from, kept_at_end
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
@@ -47,8 +47,8 @@ from flowyarn_engine.jobmanager.jobmaster.job_messages import (
     CheckpointDue,
     Collected,
     CoordinatorEvent,
+    CoordinatorNotification,
     CoordinatorsEnded,
-    CoordinatorsSaid,
     DeploymentDue,
     Fail,
     FailureRecord,
@@ -60,11 +60,11 @@ from flowyarn_engine.jobmanager.jobmaster.job_messages import (
     SavepointAnswered,
     SavepointWanted,
     SlotArrived,
-    SlotSaid,
+    SlotMessageReceived,
     SlotsLost,
     Start,
     StatusChanged,
-    StorageSaid,
+    StorageResult,
     Suspend,
     TaskReported,
     ToTaskManager,
@@ -74,8 +74,8 @@ from flowyarn_engine.jobmanager.jobmaster.metric_history import Trend
 from flowyarn_engine.jobmanager.jobmaster.operator_events import OperatorEvents
 from flowyarn_engine.jobmanager.jobmaster.rescaling import RESCALING, Rescaling, rescaled
 from flowyarn_engine.jobmanager.jobmaster.restart_strategy import (
-    GiveUp,
-    Repetition,
+    RepeatedFailureDetector,
+    RestartLimitReached,
     RestartStrategy,
     TaskFailed,
 )
@@ -124,7 +124,7 @@ class JobMaster:
         checkpoints: its checkpoints; None: it has nothing to do with any.
         recovered: what was known of it when this JobManager took it over.
         findings: what is wrong with it, as `figures.Examiner` found when it looked last.
-        put_aside: how many records it has put aside since functions fail on them.
+        dead_letter: how many records it has put aside since functions fail on them.
         trend: its last hour.
     """
 
@@ -148,7 +148,7 @@ class JobMaster:
         self.failures = JobFailures(failures_max)
         self.restarts = 0
         self.findings: tuple[Finding, ...] = ()
-        self.put_aside = 0
+        self.dead_letter = 0
         self.trend = Trend()
         self.recovered = recovered
         if recovered is not None:
@@ -164,7 +164,7 @@ class JobMaster:
         )
         self._epoch = epoch
         self._strategy = strategy
-        self._repetition = Repetition()
+        self._repetition = RepeatedFailureDetector()
         self._restart_due = False
         self._fails_without_checkpoint: pb.Failure | None = None
         #: The final status of a job that is ending.
@@ -213,15 +213,15 @@ class JobMaster:
                 self._slots_lost(event)
             case TaskReported():
                 self._task_reported(event)
-            case SlotSaid() if event.message.HasField("stood_still"):
+            case SlotMessageReceived() if event.message.HasField("stood_still"):
                 self._let_go_on(event.resource_id, event.message.stood_still.allocation_id)
-            case SlotSaid() if event.message.HasField("operator_event"):
+            case SlotMessageReceived() if event.message.HasField("operator_event"):
                 self._operator_event(event)
-            case SlotSaid() if self.checkpoints is not None:
+            case SlotMessageReceived() if self.checkpoints is not None:
                 self._checkpoint(self.checkpoints.heard(event.message, event.at_ms), event.at_ms)
-            case CoordinatorsSaid():
+            case CoordinatorNotification():
                 self._coordinators_said(event)
-            case StorageSaid():
+            case StorageResult():
                 self._storage_said(event)
             case SavepointWanted():
                 self._savepoint_wanted(event)
@@ -308,7 +308,7 @@ class JobMaster:
         # The strategy is new, so it learns the earlier failures first. The last one is this loss.
         causes = [c for c in self.failures.restart_causes if c.failure.error_class != RESCALING]
         decision = [self._strategy.handle(TaskFailed(cause.at_ms)) for cause in causes][-1]
-        if not isinstance(decision, GiveUp):
+        if not isinstance(decision, RestartLimitReached):
             return None
         return failure(
             "JobManagerLost",
@@ -406,9 +406,9 @@ class JobMaster:
         self._commands += self._slots.release()
         if self.checkpoints is not None:
             keep = kept_at_end(status, self.checkpoints.settings.retention)
-            folder = self.checkpoints.settings.folder
-            if keep and self.checkpoints.history.has_complete(folder):
-                self.failures.advise(goes_on_from(folder))
+            directory = self.checkpoints.settings.directory
+            if keep and self.checkpoints.history.has_complete(directory):
+                self.failures.advise(goes_on_from(directory))
             unfinished = self._coordinators.unfinished
             self._commands.append(self.checkpoints.close(status, keep, unfinished))
         self._commands.append(JobEnded(self.job_id))
@@ -472,12 +472,12 @@ class JobMaster:
             answer = pb.ToTaskManager(for_slot=go_on)
             self._commands.append(ToTaskManager(resource_id, answer, if_leader=True))
 
-    def _operator_event(self, said: SlotSaid) -> None:
+    def _operator_event(self, said: SlotMessageReceived) -> None:
         event = said.message.operator_event
         if self.status is JobStatus.RESTARTING and self._region is None:
             return  # the whole job restarts, so its new tasks will send the event again
         if self._operator_events.wants_checkpoint(event) and self.checkpoints is not None:
-            self._checkpoint(self.checkpoints.handle(Wanted(said.at_ms)), said.at_ms)
+            self._checkpoint(self.checkpoints.handle(CheckpointRequested(said.at_ms)), said.at_ms)
             return
         passed_on = self._operator_events.from_task(said.resource_id, event)
         self._collected |= any(isinstance(one, Collected) for one in passed_on)
@@ -500,7 +500,7 @@ class JobMaster:
             self._fail(record)
             return
         decision = self._strategy.handle(TaskFailed(record.at_ms))
-        if isinstance(decision, GiveUp):
+        if isinstance(decision, RestartLimitReached):
             self._fail(record)
             return
         if self._collected:  # after a restart the client would get the same results again
@@ -567,7 +567,7 @@ class JobMaster:
     def _restart_timer(self) -> TimerKey:
         return (RESTART_TIMER, self.job_id)
 
-    def _coordinators_said(self, event: CoordinatorsSaid) -> None:
+    def _coordinators_said(self, event: CoordinatorNotification) -> None:
         if event.message.HasField("coordinators_ready"):
             self._coordinators.outlive = event.message.coordinators_ready.outlive
         if self.checkpoints is None:
@@ -599,7 +599,7 @@ class JobMaster:
 
     # ------------------------------------------------------------------ checkpoints
 
-    def _storage_said(self, event: StorageSaid) -> None:
+    def _storage_said(self, event: StorageResult) -> None:
         checkpoints, answer = self.checkpoints, event.answer
         assert checkpoints is not None, "only checkpoints are stored"
         if not isinstance(answer, StorageOpened | StorageRefused):

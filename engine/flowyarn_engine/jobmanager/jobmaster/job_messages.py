@@ -67,7 +67,7 @@ class TaskReported(Struct, frozen=True):
     at_ms: int
 
 
-class SlotSaid(Struct, frozen=True):
+class SlotMessageReceived(Struct, frozen=True):
     """A slot has a message for the job that its TaskManager does not open."""
 
     resource_id: str
@@ -75,14 +75,14 @@ class SlotSaid(Struct, frozen=True):
     at_ms: int
 
 
-class CoordinatorsSaid(Struct, frozen=True):
+class CoordinatorNotification(Struct, frozen=True):
     """The job's coordinators have something to say about starting, or about a checkpoint."""
 
     message: pb.FromSlot
     at_ms: int
 
 
-class StorageSaid(Struct, frozen=True):
+class StorageResult(Struct, frozen=True):
     """Something was done where the job's checkpoints are kept."""
 
     answer: StorageAnswer
@@ -142,9 +142,9 @@ JobEvent = (
     | SlotArrived
     | SlotsLost
     | TaskReported
-    | SlotSaid
-    | CoordinatorsSaid
-    | StorageSaid
+    | SlotMessageReceived
+    | CoordinatorNotification
+    | StorageResult
     | SavepointWanted
     | CheckpointDue
     | CoordinatorEvent

@@ -8,8 +8,8 @@ from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionGraph,
 from flowyarn_engine.jobmanager.jobmaster.job_checkpoints import JobCheckpoints
 from flowyarn_engine.jobmanager.jobmaster.job_messages import JobCommand, SlotArrived, ToTaskManager
 from flowyarn_engine.jobmanager.jobmaster.scheduler import (
-    Deployments,
     SlotKey,
+    TaskDeploymentDescriptorFactory,
     required_slots,
     slot_of,
     subtasks_of,
@@ -52,7 +52,7 @@ class JobSlots:
         self.deploying = False
         self._executions = executions
         self._checkpoints = checkpoints
-        self._deployments = Deployments(executions)
+        self._deployments = TaskDeploymentDescriptorFactory(executions)
         self._pool = SlotPool(executions.graph.job_id, epoch)
 
     def require(self, part: Iterable[ExecutionVertex] | None = None) -> list[JobCommand]:

@@ -27,13 +27,13 @@ class Restart(Struct, frozen=True):
     delay_ms: int
 
 
-class GiveUp(Struct, frozen=True):
+class RestartLimitReached(Struct, frozen=True):
     """Fail the job; says which limit was reached."""
 
     why: str
 
 
-Decision = Restart | GiveUp
+Decision = Restart | RestartLimitReached
 
 
 class RestartStrategy(Protocol):
@@ -44,7 +44,7 @@ class RestartStrategy(Protocol):
         ...
 
 
-class Repetition:
+class RepeatedFailureDetector:
     """Finds out that no restart helps.
 
     A failure that comes of the program itself (`Failure.persists`) may pass once. If it comes again
@@ -81,7 +81,7 @@ class NoRestart:
 
     def handle(self, event: TaskFailed) -> Decision:
         """See RestartStrategy."""
-        return GiveUp("restart-strategy.type is none")
+        return RestartLimitReached("restart-strategy.type is none")
 
 
 class FixedDelay:
@@ -95,7 +95,9 @@ class FixedDelay:
     def handle(self, event: TaskFailed) -> Decision:
         """See RestartStrategy."""
         if self._used >= self._attempts:
-            return GiveUp(f"restarted {self._used} times (restart-strategy.fixed-delay.attempts)")
+            return RestartLimitReached(
+                f"restarted {self._used} times (restart-strategy.fixed-delay.attempts)"
+            )
         self._used += 1
         return Restart(self._delay_ms)
 
@@ -117,7 +119,7 @@ class FailureRate:
         while self._failures[0] <= event.at_ms - self._interval_ms:
             self._failures.popleft()
         if len(self._failures) > self._max_failures:
-            return GiveUp(
+            return RestartLimitReached(
                 f"{len(self._failures)} failures within {self._interval_ms / 1000:g} s "
                 "(restart-strategy.failure-rate.max-failures-per-interval)"
             )
@@ -154,7 +156,7 @@ class ExponentialDelay:
             self._backoff_ms = float(self._initial_ms)
             self._used = 0
         if self._attempts is not None and self._used >= self._attempts:
-            return GiveUp(
+            return RestartLimitReached(
                 f"restarted {self._used} times "
                 "(restart-strategy.exponential-delay.attempts-before-reset-backoff)"
             )

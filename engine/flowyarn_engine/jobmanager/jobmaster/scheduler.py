@@ -55,7 +55,7 @@ def required_slots(
     return [SlotKey(group, index) for group, width in widest.items() for index in range(width)]
 
 
-class Deployments:
+class TaskDeploymentDescriptorFactory:
     """Builds the descriptors that tasks are deployed with.
 
     Args:

@@ -9,8 +9,8 @@ from msgspec import Struct
 
 from flowyarn_engine.checkpoint.messages import (
     Declined,
-    FolderMade,
-    MakeFolder,
+    DirectoryCreated,
+    MakeDirectory,
     NotPublished,
     Published,
     Savepoint,
@@ -27,7 +27,7 @@ class OpenStorage(Struct, frozen=True):
 
     Attributes:
         run: comes back in the answer.
-        first: the job has not run yet: its folders are made.
+        first: the job has not run yet: its directories are made.
     """
 
     run: int
@@ -49,7 +49,7 @@ class PublishMetadata(Struct, frozen=True):
 class DiscardSavepoint(Struct, frozen=True):
     """Remove what there is of a savepoint that failed."""
 
-    folder: str
+    directory: str
 
 
 class MarkCommitted(Struct, frozen=True):
@@ -74,7 +74,7 @@ class CloseStorage(Struct, frozen=True):
 
 StorageAction = (
     OpenStorage
-    | MakeFolder
+    | MakeDirectory
     | PublishMetadata
     | DiscardSavepoint
     | MarkCommitted
@@ -89,12 +89,12 @@ class RestoredState(Struct, frozen=True):
     """The checkpoint that a run begins with.
 
     Attributes:
-        folder: where it is; its files are relative to that.
+        directory: where it is; its files are relative to that.
         committed: all that it was to commit is committed.
     """
 
     metadata: CheckpointMetadata
-    folder: str
+    directory: str
     committed: bool
 
 
@@ -118,4 +118,6 @@ class StorageRefused(Struct, frozen=True):
     reason: pb.Failure
 
 
-StorageAnswer = StorageOpened | StorageRefused | FolderMade | Declined | Published | NotPublished
+StorageAnswer = (
+    StorageOpened | StorageRefused | DirectoryCreated | Declined | Published | NotPublished
+)

@@ -31,23 +31,23 @@ ARCHIVE_BYTES_MAX: Final = 256 << 20
 PUBLISH_S: Final = 6.0
 
 
-def archive_folders(configuration: Configuration) -> list[str]:
+def archive_directories(configuration: Configuration) -> list[str]:
     """Where archives of jobs are: for the history server, else where clusters leave them."""
-    beside = configuration.get(options.ARCHIVE_FOLDER)
-    named = configuration.get(options.HISTORY_FOLDERS) or beside or ""
+    beside = configuration.get(options.ARCHIVE_DIRECTORY)
+    named = configuration.get(options.HISTORY_DIRECTORIES) or beside or ""
     return [absolute(one.strip()) for one in named.split(",") if one.strip()]
 
 
-def archived_jobs(folder: str, known: Mapping[str, Archive]) -> dict[str, Archive]:
-    """The archives in a folder, by job; those that are known are not read again (blocks).
+def archived_jobs(directory: str, known: Mapping[str, Archive]) -> dict[str, Archive]:
+    """The archives in a directory, by job; those that are known are not read again (blocks).
 
     Raises:
-        FlowyarnError: the folder cannot be read.
+        FlowyarnError: the directory cannot be read.
     """
-    files = files_of(folder)
+    files = files_of(directory)
 
     def archive_of(job_id: str) -> Archive | None:
-        path = join(folder, job_id)
+        path = join(directory, job_id)
         try:
             return known.get(job_id) or _read_archive(files, path, job_id)
         except FlowyarnError as error:
@@ -56,7 +56,7 @@ def archived_jobs(folder: str, known: Mapping[str, Archive]) -> dict[str, Archiv
             return None
 
     with ThreadPoolExecutor(READS_MAX, "flowyarn-archives") as threads:
-        found = threads.map(archive_of, filter(is_id, files.names(folder)))
+        found = threads.map(archive_of, filter(is_id, files.names(directory)))
         return {one.job_id: one for one in found if one is not None}
 
 
@@ -79,15 +79,15 @@ class Archivist:
 
     Args:
         answers: gives all that REST tells of a job that is over, by path.
-        folder: where history servers look for archives (`jobmanager.archive.fs.dir`); None:
+        directory: where history servers look for archives (`jobmanager.archive.fs.dir`); None:
             nowhere.
     """
 
     def __init__(
-        self, answers: Callable[[JobView], Mapping[str, Any]], folder: str | None = None
+        self, answers: Callable[[JobView], Mapping[str, Any]], directory: str | None = None
     ) -> None:
         self._answers = answers
-        self._folder = folder
+        self._directory = directory
         self._thread = ThreadPoolExecutor(1, "flowyarn-archive")
 
     def archive(self, job: JobView) -> str:
@@ -95,16 +95,16 @@ class Archivist:
         return archive.written(self._answers(job))
 
     def publish(self, job: JobView) -> None:
-        """Put a job's archive into the folder, if there is one; returns at once."""
-        if self._folder is not None:
-            self._thread.submit(self._publish, job, self._folder)
+        """Put a job's archive into the directory, if there is one; returns at once."""
+        if self._directory is not None:
+            self._thread.submit(self._publish, job, self._directory)
 
-    def _publish(self, job: JobView, folder: str) -> None:
-        path = join(folder, job.id)
-        partial = join(folder, f".{job.id}.partial")
+    def _publish(self, job: JobView, directory: str) -> None:
+        path = join(directory, job.id)
+        partial = join(directory, f".{job.id}.partial")
         try:
-            files = files_of(folder)
-            files.make_folders(folder)
+            files = files_of(directory)
+            files.make_directories(directory)
             files.remove(partial)
             files.create(partial, self.archive(job).encode())
             if not files.exists(path):  # an earlier JobManager may have written the archive already

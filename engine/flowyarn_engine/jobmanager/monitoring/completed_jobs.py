@@ -15,7 +15,7 @@ from flowyarn_engine.checkpoint.history import CheckpointHistory
 from flowyarn_engine.jobmanager.monitoring.views import JobSummary, JobView
 
 
-class EndedJobs:
+class CompletedJobs:
     """Gives the views of jobs that are over."""
 
     def __init__(self) -> None:

@@ -140,8 +140,8 @@ class CheckpointsView(Struct, frozen=True):
     Attributes:
         history: the job's own: it changes with the next event.
         schedule: when they are taken; without an interval, the job only began with one.
-        shared: tasks write their state to `folder`; else the JobManager gets it.
-        folder: the job's own.
+        shared: tasks write their state to `directory`; else the JobManager gets it.
+        directory: the job's own.
         removed: the job is over, and has left no checkpoint.
     """
 
@@ -150,19 +150,19 @@ class CheckpointsView(Struct, frozen=True):
     exactly_once: bool
     retention: ExternalizedCheckpointRetention
     shared: bool
-    folder: str
+    directory: str
     removed: bool
 
     @property
     def resumable(self) -> bool:
-        """Whether a new job can start from `folder`."""
-        return self.history.has_complete(self.folder) and not self.removed
+        """Whether a new job can start from `directory`."""
+        return self.history.has_complete(self.directory) and not self.removed
 
     def path(self, record: CheckpointRecord) -> str:
         """Where a checkpoint is, or was: what `flow run -s` takes."""
         if record.savepoint is not None:
-            return record.savepoint.folder
-        return join(self.folder, f"chk-{record.checkpoint_id}")
+            return record.savepoint.directory
+        return join(self.directory, f"chk-{record.checkpoint_id}")
 
 
 class JobSummary(Struct, frozen=True):
@@ -225,7 +225,7 @@ class TaskManagerView(Struct, frozen=True):
     Attributes:
         last_heartbeat_ms: when it was last heard of.
         resident_bytes: of its process tree; 0 until the first heartbeat.
-        log_file: the name of its log in its log folder, or empty.
+        log_file: the name of its log in its log directory, or empty.
         jobs: the job of each slot that is in use.
         slot_pids: the process of each slot that is in use, 0 while it starts.
     """
@@ -349,7 +349,7 @@ def _checkpoints(master: JobMaster) -> CheckpointsView | None:
         exactly_once=settings.exactly_once,
         retention=settings.retention,
         shared=settings.shared,
-        folder=settings.folder,
+        directory=settings.directory,
         removed=master.status.is_terminal_state()
         and not kept_at_end(master.status, settings.retention),
     )

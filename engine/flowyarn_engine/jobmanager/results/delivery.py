@@ -87,17 +87,17 @@ class ResultDelivery:
         self._results.result_fetched(job_id, self._monotonic_ms())
         self._changed(job_id)
 
-    async def wait_fetched(self, job_id: str, patience_s: float) -> None:
+    async def wait_fetched(self, job_id: str, retry_timeout_s: float) -> None:
         """Wait until a client knows how a job has ended, and has all that was collected.
 
         Args:
             job_id: the job, which is over.
-            patience_s: a client that has not asked for anything for so long is not waited for.
+            retry_timeout_s: a client that has not asked for anything for so long is not waited for.
         """
         began_ms = self._monotonic_ms()
         while not self._results.all_fetched(job_id):
             last_ms = max(began_ms, self._results.asked_ms(job_id))
-            left_s = patience_s - (self._monotonic_ms() - last_ms) / 1000
+            left_s = retry_timeout_s - (self._monotonic_ms() - last_ms) / 1000
             if left_s <= 0:
                 logger.warning("the client has not fetched the result job=%s", job_id)
                 return

@@ -1,4 +1,4 @@
-"""The blobs of the jobs that run: opaque bytes by their sha256, in memory or in a folder.
+"""The blobs of the jobs that run: opaque bytes by their sha256, in memory or in a directory.
 
 A blob that two jobs refer to is kept once, until neither does.
 """
@@ -16,11 +16,11 @@ class BlobStore:
     """Keeps blobs as long as a job refers to them.
 
     Args:
-        folder: where to keep them (it exists, and is nobody else's); None: in memory.
+        directory: where to keep them (it exists, and is nobody else's); None: in memory.
     """
 
-    def __init__(self, folder: Path | None = None) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path | None = None) -> None:
+        self._directory = directory
         self._memory: dict[str, bytes] = {}
         self._jobs: dict[str, frozenset[str]] = {}
 
@@ -56,32 +56,32 @@ class BlobStore:
             self.drop(job_id)
             raise ClusterError(
                 f"job {job_id} was refused: its files cannot be kept: {error.strerror}",
-                detail=f"the JobManager keeps them in {self._folder}",
+                detail=f"the JobManager keeps them in {self._directory}",
             ) from error
 
     def get(self, digest: str) -> bytes | None:
         """A blob that some job refers to; None where there is none."""
-        if self._folder is None:
+        if self._directory is None:
             return self._memory.get(digest)
         if not any(digest in digests for digests in self._jobs.values()):
             return None  # refuses any text of a peer that is no known digest, such as a path
-        return (self._folder / digest).read_bytes()
+        return (self._directory / digest).read_bytes()
 
     def drop(self, job_id: str) -> None:
         """A job has ended: forget what only it referred to."""
         dropped = self._jobs.pop(job_id, frozenset())
         for digest in dropped.difference(*self._jobs.values()):
-            if self._folder is None:
+            if self._directory is None:
                 del self._memory[digest]
             else:
-                for path in (self._folder / digest, _partial(self._folder / digest)):
+                for path in (self._directory / digest, _partial(self._directory / digest)):
                     path.unlink(missing_ok=True)
 
     def _keep(self, digest: str, data: bytes) -> None:
-        if self._folder is None:
+        if self._directory is None:
             self._memory.setdefault(digest, bytes(data))
             return
-        path = self._folder / digest
+        path = self._directory / digest
         if not path.exists():
             _partial(path).write_bytes(data)
             _partial(path).replace(path)

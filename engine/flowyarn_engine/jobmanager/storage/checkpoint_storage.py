@@ -17,14 +17,14 @@ from typing import Final
 from flowyarn.config import options
 from flowyarn.errors import ConfigurationError, FlowyarnError, StateError
 from flowyarn.io.filesystems import join, local_path, writing
-from flowyarn.system.run_directory import own_folder
+from flowyarn.system.run_directory import own_directory
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint.default_directory_cleanup import limit_leftovers
 from flowyarn_engine.checkpoint.files import files_of
 from flowyarn_engine.checkpoint.messages import (
     Declined,
-    FolderMade,
-    MakeFolder,
+    DirectoryCreated,
+    MakeDirectory,
     NotPublished,
     Published,
     Sweep,
@@ -32,7 +32,7 @@ from flowyarn_engine.checkpoint.messages import (
 from flowyarn_engine.checkpoint.metadata import DamagedCheckpointError
 from flowyarn_engine.checkpoint.metadata_pb2 import CheckpointMetadata
 from flowyarn_engine.checkpoint.retained import holds_results, next_id, to_restore
-from flowyarn_engine.checkpoint.savepoint_directory import SavepointFolder, find_savepoint
+from flowyarn_engine.checkpoint.savepoint_directory import SavepointDirectory, find_savepoint
 from flowyarn_engine.checkpoint.store import (
     COMMITTED,
     METADATA,
@@ -53,7 +53,7 @@ from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
     StorageRefused,
 )
 from flowyarn_engine.jobmanager.storage.failed_call_store import keep_beside_checkpoints
-from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.rpc.commands import failure
 
 logger = logging.getLogger(__name__)
@@ -76,7 +76,8 @@ class JobStorage:
         settings: where they are.
         answer: takes answers, on the storage's thread.
         now_ms: the time.
-        kept: the job is among them, and its folders are made; None: it ends with the JobManager.
+        kept: the job is among them, and its directories are made; None: it ends with the
+            JobManager.
     """
 
     def __init__(
@@ -85,7 +86,7 @@ class JobStorage:
         settings: JobCheckpointSettings,
         answer: Callable[[StorageAnswer], None],
         now_ms: Callable[[], int],
-        kept: KeptJobs | None = None,
+        kept: JobPersistence | None = None,
     ) -> None:
         self._job_id = job_id
         self._settings = settings
@@ -94,7 +95,7 @@ class JobStorage:
         self._kept = kept
         self._store: CheckpointStore | None = None
         #: Checkpoint id -> the savepoint of that checkpoint, if it may hold uncommitted results.
-        self._savepoints: dict[int, SavepointFolder] = {}
+        self._savepoints: dict[int, SavepointDirectory] = {}
         self._actions: queue.SimpleQueue[StorageAction] = queue.SimpleQueue()
         self._closing = threading.Event()
         self._thread = threading.Thread(
@@ -125,13 +126,13 @@ class JobStorage:
             match action:
                 case OpenStorage():
                     self._open(action)
-                case MakeFolder():
-                    self._make_folder(action)
+                case MakeDirectory():
+                    self._make_directory(action)
                 case PublishMetadata():
                     self._publish(action)
                 case DiscardSavepoint():
                     with self._tolerated("removing a savepoint that failed"):
-                        _savepoint_folder(action.folder).discard()
+                        _savepoint_directory(action.directory).discard()
                 case MarkCommitted():
                     with self._tolerated("marking what is committed"):
                         self._mark_committed(action.checkpoint_id)
@@ -164,7 +165,7 @@ class JobStorage:
                     self._refuse(action, error)
                 return
             except FlowyarnError as error:
-                # At the first start a wrong folder is the likelier reason, so there is no second
+                # At the first start a wrong directory is the likelier reason, so there is no second
                 # try.
                 if action.first:
                     self._refuse(action, error)
@@ -196,25 +197,25 @@ class JobStorage:
                 return StorageOpened(action.run, newest, first_id)
         if not settings.savepoint:
             return StorageOpened(action.run, None, first_id)
-        folder, content = find_savepoint(settings.savepoint)
-        committed = files_of(folder).exists(join(folder, COMMITTED))
-        state = RestoredState(content, folder, committed)
+        directory, content = find_savepoint(settings.savepoint)
+        committed = files_of(directory).exists(join(directory, COMMITTED))
+        state = RestoredState(content, directory, committed)
         return StorageOpened(action.run, state, max(first_id, content.checkpoint_id + 1))
 
     def _submitted(self) -> CheckpointStore:
-        """The store of the job, whose folders are made where they are not."""
+        """The store of the job, whose directories are made where they are not."""
         settings = self._settings
         epoch = _EPOCH if self._kept is None else self._kept.epoch
-        store = CheckpointStore(files_of(settings.folder), settings.folder, epoch)
+        store = CheckpointStore(files_of(settings.directory), settings.directory, epoch)
         if self._kept is not None:
             return store
         try:
             if settings.parent:
                 with writing(settings.parent):
-                    own_folder(Path(settings.parent))
+                    own_directory(Path(settings.parent))
             store.submit(settings.mode)
         except FlowyarnError as error:
-            error.hint = error.hint or f"{options.CHECKPOINT_DIR.key} can name another folder"
+            error.hint = error.hint or f"{options.CHECKPOINT_DIR.key} can name another directory"
             raise
         return store
 
@@ -233,18 +234,18 @@ class JobStorage:
             return RestoredState(content, path, committed)
         return None
 
-    def _make_folder(self, action: MakeFolder) -> None:
+    def _make_directory(self, action: MakeDirectory) -> None:
         try:
             # The job has no interval: its storage is created with the first savepoint.
             if self._store is None:
                 self._store = self._submitted()
-            self._store.make_folder(action.checkpoint_id)
-            if action.savepoint and action.savepoint.folder:
-                _savepoint_folder(action.savepoint.folder).make(self._settings.mode)
+            self._store.make_directory(action.checkpoint_id)
+            if action.savepoint and action.savepoint.directory:
+                _savepoint_directory(action.savepoint.directory).make(self._settings.mode)
         except FlowyarnError as error:
             self._answer(Declined(action.checkpoint_id, str(error), self._now_ms()))
         else:
-            self._answer(FolderMade(action.checkpoint_id))
+            self._answer(DirectoryCreated(action.checkpoint_id))
 
     def _publish(self, action: PublishMetadata) -> None:
         checkpoint_id = action.checkpoint_id
@@ -268,15 +269,15 @@ class JobStorage:
         checkpoint could not be taken back if the copy failed.
         """
         savepoint = action.savepoint
-        if savepoint is None or not savepoint.folder:
+        if savepoint is None or not savepoint.directory:
             return
         content = CheckpointMetadata()
         content.CopyFrom(action.metadata)
         content.savepoint = True
-        folder = _savepoint_folder(savepoint.folder)
+        directory = _savepoint_directory(savepoint.directory)
         checkpoint = self._opened.path(action.checkpoint_id)
-        folder.write(files_of(checkpoint), checkpoint, metadata.write(content))
-        self._savepoints[action.checkpoint_id] = folder
+        directory.write(files_of(checkpoint), checkpoint, metadata.write(content))
+        self._savepoints[action.checkpoint_id] = directory
 
     def _mark_committed(self, checkpoint_id: int) -> None:
         self._opened.mark_committed(checkpoint_id)
@@ -296,7 +297,7 @@ class JobStorage:
     def _close(self, action: CloseStorage) -> None:
         store = self._store
         if store is None and self._kept is not None and self._settings.enabled:
-            store = self._submitted()  # an earlier JobManager may have created the folder
+            store = self._submitted()  # an earlier JobManager may have created the directory
         if store is None:
             return
         waiting = threading.Event()
@@ -305,11 +306,11 @@ class JobStorage:
                 left = action.unfinished or (not action.committed and holds_results(store.stored()))
                 if left and not action.keep:
                     text = "the last checkpoint stays, its results are not committed job=%s in %s"
-                    logger.warning(text, self._job_id, self._settings.folder)
+                    logger.warning(text, self._job_id, self._settings.directory)
                 if left or action.keep:
                     store.retain(self._settings.retained)
                     with self._tolerated("keeping failed calls with the checkpoint"):
-                        keep_beside_checkpoints(self._job_id, self._settings.folder)
+                        keep_beside_checkpoints(self._job_id, self._settings.directory)
                     self._limit_leftovers()
                 else:
                     store.remove_job()
@@ -322,11 +323,14 @@ class JobStorage:
         logger.warning("checkpoints were not removed job=%s: %s", self._job_id, last)
 
     def _limit_leftovers(self) -> None:
-        bytes_max, folder = self._settings.left_bytes_max, Path(local_path(self._settings.folder))
+        bytes_max, directory = (
+            self._settings.left_bytes_max,
+            Path(local_path(self._settings.directory)),
+        )
         if bytes_max is not None:
-            with writing(str(folder.parent)):
-                limit_leftovers(folder.parent, bytes_max, folder.name)
+            with writing(str(directory.parent)):
+                limit_leftovers(directory.parent, bytes_max, directory.name)
 
 
-def _savepoint_folder(path: str) -> SavepointFolder:
-    return SavepointFolder(files_of(path), path)
+def _savepoint_directory(path: str) -> SavepointDirectory:
+    return SavepointDirectory(files_of(path), path)

@@ -1,7 +1,7 @@
 """The calls of users' functions that failed, each with the program of its job: for `flow debug`.
 
-They lie in this user's run folder, where they outlive the JobManager, and an embedded job its
-program. A folder for each job:
+They lie in this user's run directory, where they outlive the JobManager, and an embedded job its
+program. A directory for each job:
 
     calls/<number>         what a function was called with when its task failed: a Python literal
     dead-letters           the path of the job's dead-letter records, if it has any
@@ -9,7 +9,7 @@ program. A folder for each job:
 
 A job whose last checkpoint outlives it leaves a copy there, which outlives the machine, too.
 
-Tasks write dead-letter records to durable storage (`checkpoint/dead_letters.py`). The folder of
+Tasks write dead-letter records to durable storage (`checkpoint/dead_letters.py`). The directory of
 such a job is never evicted, because `flow debug` finds the records through it.
 """
 
@@ -31,7 +31,7 @@ from typing import Final
 from flowyarn.config import options
 from flowyarn.errors import FlowyarnError
 from flowyarn.io.filesystems import join, reading
-from flowyarn.system.run_directory import failed_calls_folder
+from flowyarn.system.run_directory import failed_calls_directory
 from flowyarn_engine.checkpoint.dead_letters import DeadLetterStore
 from flowyarn_engine.checkpoint.files import PRIVATE, files_of
 from flowyarn_engine.graph.job_graph_pb2 import JobGraph
@@ -45,7 +45,7 @@ JOBS_MAX: Final = 20
 CALLS_MAX: Final = 10
 #: Larger files of a program are not kept, since the JobManager's event loop writes them.
 BLOB_BYTES_MAX: Final = 64 << 20
-#: The path of the copy within the folder of a job's checkpoints.
+#: The path of the copy within the directory of a job's checkpoints.
 BESIDE_CHECKPOINTS: Final = ("failed-calls", "job.zip")
 _DEAD_LETTERS: Final = "dead-letters"
 
@@ -69,12 +69,12 @@ class FailedCalls:
         Returns:
             The number of the job's dead-letter records.
         """
-        if call.put_aside:
+        if call.dead_letter:
             counts = self._dead_letters.setdefault(graph.job_id, {})
             counts[call.operator_id, call.subtask_index] = call.number
         try:
-            if not call.put_aside:
-                self._add_failure(self._folder(graph), call.text)
+            if not call.dead_letter:
+                self._add_failure(self._directory(graph), call.text)
             elif call.number:
                 self._link_dead_letters(graph)
         except (OSError, FlowyarnError) as error:
@@ -94,39 +94,42 @@ class FailedCalls:
                 await asyncio.to_thread(upload.join, timeout_s)
 
     def _link_dead_letters(self, graph: JobGraph) -> None:
-        folder = self._folder(graph)
+        directory = self._directory(graph)
         if graph.job_id in self._uploads:
             return
         configuration = graph.configuration
         root = configuration[options.FAILED_RECORDS_DIR.key]
         mode = int(configuration[options.CHECKPOINT_PERMISSIONS.key], 8)
         store = DeadLetterStore.of_job(root, graph.name, graph.job_id, mode)
-        _write(folder / _DEAD_LETTERS, store.path.encode())
+        _write(directory / _DEAD_LETTERS, store.path.encode())
         upload = threading.Thread(
-            target=_upload_program, args=(folder, store), name="flowyarn-dead-letters", daemon=True
+            target=_upload_program,
+            args=(directory, store),
+            name="flowyarn-dead-letters",
+            daemon=True,
         )
         self._uploads[graph.job_id] = upload
         upload.start()
 
-    def _folder(self, graph: JobGraph) -> Path:
-        """The job's folder, with its program."""
-        folder = failed_calls_folder() / graph.job_id
-        if not folder.exists():
-            _make_room(folder.parent)
-            self._write_program(folder, graph)
-        os.utime(folder)
-        return folder
+    def _directory(self, graph: JobGraph) -> Path:
+        """The job's directory, with its program."""
+        directory = failed_calls_directory() / graph.job_id
+        if not directory.exists():
+            _make_room(directory.parent)
+            self._write_program(directory, graph)
+        os.utime(directory)
+        return directory
 
     @staticmethod
-    def _add_failure(folder: Path, text: str) -> None:
-        numbers = _numbers(folder)
-        _write(folder / "calls" / str(max(numbers, default=0) + 1), text.encode())
+    def _add_failure(directory: Path, text: str) -> None:
+        numbers = _numbers(directory)
+        _write(directory / "calls" / str(max(numbers, default=0) + 1), text.encode())
         for number in numbers[: 1 - CALLS_MAX or None]:
-            (folder / "calls" / str(number)).unlink(missing_ok=True)
-        logger.info("a failed call is kept folder=%s", folder)
+            (directory / "calls" / str(number)).unlink(missing_ok=True)
+        logger.info("a failed call is kept directory=%s", directory)
 
-    def _write_program(self, folder: Path, graph: JobGraph) -> None:
-        partial = folder.with_suffix(".partial")
+    def _write_program(self, directory: Path, graph: JobGraph) -> None:
+        partial = directory.with_suffix(".partial")
         shutil.rmtree(partial, ignore_errors=True)
         for name in ("calls", "blobs"):
             (partial / name).mkdir(mode=0o700, parents=True)
@@ -135,7 +138,7 @@ class FailedCalls:
             blob = self._blob(digest)
             if blob is not None and len(blob) <= BLOB_BYTES_MAX:
                 _write(partial / "blobs" / digest, blob)
-        partial.rename(folder)
+        partial.rename(directory)
 
 
 def archive_of(job_id: str) -> bytes | None:
@@ -144,11 +147,11 @@ def archive_of(job_id: str) -> bytes | None:
     Returns:
         None if no function of the job has failed.
     """
-    folder = failed_calls_folder(make=False) / job_id
-    if not folder.exists():
+    directory = failed_calls_directory(make=False) / job_id
+    if not directory.exists():
         return None
-    link = folder / _DEAD_LETTERS
-    archive = _zipped(folder)
+    link = directory / _DEAD_LETTERS
+    archive = _zipped(directory)
     return (
         with_dead_letters(archive, DeadLetterStore(link.read_text())) if link.exists() else archive
     )
@@ -163,35 +166,35 @@ def with_dead_letters(archive: bytes | None, store: DeadLetterStore) -> bytes:
     return buffer.getvalue()
 
 
-def _zipped(folder: Path) -> bytes:
+def _zipped(directory: Path) -> bytes:
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
-        for path in sorted(folder.rglob("[!.]*")):
+        for path in sorted(directory.rglob("[!.]*")):
             with suppress(FileNotFoundError):  # a newer failed call has replaced the file
                 if path.is_file():
-                    archive.write(path, path.relative_to(folder).as_posix())
+                    archive.write(path, path.relative_to(directory).as_posix())
     return buffer.getvalue()
 
 
-def _upload_program(folder: Path, store: DeadLetterStore) -> None:
+def _upload_program(directory: Path, store: DeadLetterStore) -> None:
     try:
-        store.write_program(_zipped(folder))
+        store.write_program(_zipped(directory))
     except (OSError, FlowyarnError) as error:
         # The records are safe, and `flow debug` accepts the program as an argument.
         logger.warning("Cannot store the program with the dead-letter records: %s", error)
 
 
-def keep_beside_checkpoints(job_id: str, folder: str) -> None:
+def keep_beside_checkpoints(job_id: str, directory: str) -> None:
     """Leave `archive_of` a job that has ended with its checkpoints, if there are both (blocks).
 
     Raises:
         FlowyarnError: it cannot be written.
     """
-    files, path = files_of(folder), join(folder, *BESIDE_CHECKPOINTS)
+    files, path = files_of(directory), join(directory, *BESIDE_CHECKPOINTS)
     with reading(job_id):
         archive = archive_of(job_id)
-    if archive is not None and files.names(folder) and not files.exists(path):
-        files.make_folders(join(folder, BESIDE_CHECKPOINTS[0]), PRIVATE)
+    if archive is not None and files.names(directory) and not files.exists(path):
+        files.make_directories(join(directory, BESIDE_CHECKPOINTS[0]), PRIVATE)
         files.create(path, archive)
 
 
@@ -203,14 +206,14 @@ def _parallelism(graph: JobGraph, operator_id: str) -> int:
     return 1
 
 
-def _numbers(folder: Path) -> list[int]:
-    names = [path.name for path in (folder / "calls").iterdir()]
+def _numbers(directory: Path) -> list[int]:
+    names = [path.name for path in (directory / "calls").iterdir()]
     return sorted(int(name) for name in names if re.fullmatch("[0-9]+", name))
 
 
-def _make_room(folder: Path) -> None:
+def _make_room(directory: Path) -> None:
     """Remove the oldest jobs, but for JOBS_MAX - 1 and those with dead-letter records."""
-    jobs = [path for path in folder.iterdir() if not (path / _DEAD_LETTERS).exists()]
+    jobs = [path for path in directory.iterdir() if not (path / _DEAD_LETTERS).exists()]
     jobs.sort(key=lambda path: path.stat().st_mtime)
     for path in jobs[: 1 - JOBS_MAX]:
         shutil.rmtree(path, ignore_errors=True)

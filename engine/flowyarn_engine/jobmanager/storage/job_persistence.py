@@ -33,7 +33,7 @@ RETRY_S: Final = 1.0
 T = TypeVar("T")
 
 
-class KeptJobs:
+class JobPersistence:
     """See the module's text.
 
     Args:
@@ -72,7 +72,7 @@ class KeptJobs:
         checkpoints: JobCheckpointSettings | None,
         at_ms: int = 0,
     ) -> None:
-        """Keep a new job, which starts now, and make the folder of its checkpoints.
+        """Keep a new job, which starts now, and make the directory of its checkpoints.
 
         That comes first, and only here. If every leader could make it, a deposed one might do so
         after its successor has looked, and go on publishing there.
@@ -83,17 +83,17 @@ class KeptJobs:
 
         def add() -> None:
             if self._registry is not None:
-                self._registry.admit(graph, checkpoints.folder if checkpoints else "", at_ms)
+                self._registry.admit(graph, checkpoints.directory if checkpoints else "", at_ms)
             if checkpoints is not None and checkpoints.enabled:
-                folder = checkpoints.folder
-                CheckpointStore(files_of(folder), folder, self.epoch).submit(checkpoints.mode)
+                directory = checkpoints.directory
+                CheckpointStore(files_of(directory), directory, self.epoch).submit(checkpoints.mode)
             try:
                 self._store.keep(graph, blobs, at_ms)
             except NotLeaderError:
                 # The job was not stored, so no other JobManager will run it, and its checkpoints'
-                # folder is removed.
+                # directory is removed.
                 if checkpoints is not None:
-                    files_of(checkpoints.folder).remove(checkpoints.folder)
+                    files_of(checkpoints.directory).remove(checkpoints.directory)
                 raise
 
         await self._do(add)
@@ -190,7 +190,7 @@ class KeptJobs:
                 if self._store.leads():
                     return True
             except FlowyarnError as error:
-                logger.warning("the jobs' folder is out of reach: %s", error)
+                logger.warning("the jobs' directory is out of reach: %s", error)
                 self._closing.wait(RETRY_S)
             else:
                 break

@@ -69,13 +69,13 @@ def ending_of(master: JobMaster, retained: bool) -> Ending | None:
     is_unknown = is_periodic and master.recovered is not None and not checkpoints.was_opened
     has_checkpointed = bool(history.completed or checkpoints.restored_id or is_unknown)
     if master.status is JobStatus.FINISHED:
-        state = savepoint.folder if savepoint and savepoint.stop else ""
+        state = savepoint.directory if savepoint and savepoint.stop else ""
     elif not has_checkpointed:
         state = graph.savepoint_path
     elif retained:
-        state = checkpoints.settings.folder
+        state = checkpoints.settings.directory
     else:
-        state = savepoint.folder if savepoint else ""
+        state = savepoint.directory if savepoint else ""
     return Ending(graph.name, graph.job_id, master.status, has_checkpointed, state)
 
 

@@ -18,14 +18,14 @@ from flowyarn_engine.jobmanager.jobmaster.storage_messages import (
     StorageAnswer,
 )
 from flowyarn_engine.jobmanager.storage.checkpoint_storage import JobStorage
-from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 
 #: At the JobManager's end, the interval at which it checks whether all checkpoints are removed (s).
 POLL_S: Final = 0.005
 
 
 class JobStorages:
-    """Has each job's wishes carried out by a storage of its own, made with the first.
+    """Has each job's desired_state carried out by a storage of its own, made with the first.
 
     Args:
         settings: where a job's checkpoints are, by its id.
@@ -39,7 +39,7 @@ class JobStorages:
         settings: Callable[[str], JobCheckpointSettings],
         answered: Callable[[str, StorageAnswer], None],
         now_ms: Callable[[], int],
-        kept: KeptJobs | None,
+        kept: JobPersistence | None,
     ) -> None:
         self._settings = settings
         self._answered = answered

@@ -6,8 +6,8 @@
                                             end         how it ended; all goes when it is forgotten
 
 It is as with checkpoints (checkpoint/store.py): a JobManager becomes the leader by renaming the
-leader's folder, whatever appears is renamed out of that folder, and whatever goes is renamed into
-it. So the file system refuses both to a leader that was deposed, however late it wakes up.
+leader's directory, whatever appears is renamed out of that directory, and whatever goes is renamed
+into it. So the file system refuses both to a leader that was deposed, however late it wakes up.
 
 Calls take as long as the file system does; all but `leads` come one at a time.
 """
@@ -44,7 +44,7 @@ _LEADER: Final = "leader-"
 _GRAPH: Final = "graph-"
 _BLOBS: Final = "blobs.zip"
 _END: Final = "end"
-#: The first bytes of a kept job's file. The sha256 of the rest follows, and then a KeptJob.
+#: The first bytes of a kept job's file. The sha256 of the rest follows, and then a PersistedJob.
 _MAGIC: Final = b"flowyarn job 2\n"
 #: The first bytes of a kept job's file in version 0.1, which held only the JobGraph.
 _MAGIC_OF_GRAPH: Final = b"flowyarn job 1\n"
@@ -74,13 +74,13 @@ class JobStore:
 
     Args:
         files: the file system.
-        folder: the cluster's own; it exists.
+        directory: the cluster's own; it exists.
     """
 
-    def __init__(self, files: Files, folder: str) -> None:
+    def __init__(self, files: Files, directory: str) -> None:
         self._files = files
-        self._folder = folder
-        self._jobs = join(folder, "jobs")
+        self._directory = directory
+        self._jobs = join(directory, "jobs")
         self._leader = ""
 
     # ------------------------------------------------------------------ who leads
@@ -88,15 +88,15 @@ class JobStore:
     def lead(self) -> int:
         """Become the cluster's leader; gives its epoch, which is higher than any before it."""
         # Stored programs may contain passwords.
-        self._files.make_folders(self._folder, PRIVATE)
-        self._files.make_folders(self._jobs, PRIVATE)
+        self._files.make_directories(self._directory, PRIVATE)
+        self._files.make_directories(self._jobs, PRIVATE)
         epochs = self._epochs()
         if not epochs:
-            self._files.make_folder(join(self._folder, f"{_LEADER}0"))
+            self._files.make_directory(join(self._directory, f"{_LEADER}0"))
             epochs = self._epochs()
         epoch = epochs[-1] + 1
-        self._leader = join(self._folder, f"{_LEADER}{epoch}")
-        self._files.rename(join(self._folder, f"{_LEADER}{epochs[-1]}"), self._leader)
+        self._leader = join(self._directory, f"{_LEADER}{epoch}")
+        self._files.rename(join(self._directory, f"{_LEADER}{epochs[-1]}"), self._leader)
         for name in self._files.names(self._leader):
             self._files.remove(join(self._leader, name))
         return epoch
@@ -109,12 +109,12 @@ class JobStore:
         """What a JobManager ends with that does not lead its cluster any more."""
         return NotLeaderError(
             "another JobManager has taken over the jobs of this one",
-            detail=f"they are kept in {self._folder}",
+            detail=f"they are kept in {self._directory}",
             hint="clusters that are to run side by side each need a high-availability.cluster-id",
         )
 
     def _epochs(self) -> list[int]:
-        return _numbers(self._files.names(self._folder), _LEADER)
+        return _numbers(self._files.names(self._directory), _LEADER)
 
     # ------------------------------------------------------------------ a job's way
 
@@ -128,7 +128,7 @@ class JobStore:
         """
         partial = join(self._leader, graph.job_id)
         try:
-            self._files.make_folder(partial)
+            self._files.make_directory(partial)
             self._files.create(join(partial, _BLOBS), _zipped(blobs))
             self._files.create(join(partial, f"{_GRAPH}0"), _sealed(graph, JobPast(started_ms)))
             self._files.rename(partial, self._path(graph.job_id))
@@ -192,7 +192,7 @@ class JobStore:
         gone = join(self._leader, "gone")
         try:
             self._files.remove(gone)
-            self._files.set_aside(path, gone)
+            self._files.move_away(path, gone)
             self._files.remove(gone)
         except FlowyarnError:
             self.prove()
@@ -260,7 +260,7 @@ def _zipped(blobs: Mapping[str, bytes]) -> bytes:
 
 
 def _sealed(graph: graph_pb.JobGraph, past: JobPast) -> bytes:
-    job = pb.KeptJob(
+    job = pb.PersistedJob(
         graph=graph,
         started_ms=past.started_ms,
         failures=[pb.FailureRecord(**asdict(failure)) for failure in past.failures],
@@ -284,7 +284,7 @@ def _records(kept: Iterable[pb.FailureRecord]) -> tuple[FailureRecord, ...]:
     )
 
 
-def _opened(sealed: bytes, path: str) -> pb.KeptJob:
+def _opened(sealed: bytes, path: str) -> pb.PersistedJob:
     if not sealed.startswith((_MAGIC, _MAGIC_OF_GRAPH)):
         raise _damaged(path, "this version of flowyarn cannot read its graph")
     digest_end = len(_MAGIC) + _DIGEST_BYTES
@@ -293,8 +293,8 @@ def _opened(sealed: bytes, path: str) -> pb.KeptJob:
         raise _damaged(path, "its graph is not what it was")
     try:
         if sealed.startswith(_MAGIC_OF_GRAPH):
-            return pb.KeptJob(graph=graph_pb.JobGraph.FromString(data))
-        return pb.KeptJob.FromString(data)
+            return pb.PersistedJob(graph=graph_pb.JobGraph.FromString(data))
+        return pb.PersistedJob.FromString(data)
     except DecodeError as error:
         raise _damaged(path, str(error)) from error
 
@@ -316,6 +316,6 @@ def _damaged(path: str, why: str) -> StateError:
     return StateError(
         f"the job kept in {path} cannot be read",
         detail=why,
-        hint="move that folder away, and the JobManager starts without the job; its checkpoints "
+        hint="move that directory away, and the JobManager starts without the job; its checkpoints "
         "stay: `flow run -s` goes on from them",
     )

@@ -17,7 +17,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from flowyarn.common.fields import column_indices
-from flowyarn.records.batch import KeyNumbers
+from flowyarn.records.batch import KeyIds
 from flowyarn_engine.keys.key_index import KeyIndex
 from flowyarn_engine.operators.aggregates.builtin import Aggregate
 from flowyarn_engine.state.table import PIECE_ENTRIES, StateTable
@@ -373,7 +373,7 @@ class Borrowed(Generic[A]):
         """See the class."""
         return self._index.values
 
-    def number(self, columns: Sequence[pa.Array], given: KeyNumbers | None = None) -> Array | None:
+    def number(self, columns: Sequence[pa.Array], given: KeyIds | None = None) -> Array | None:
         """The numbers of records' keys, of which the arrays have now all there is.
 
         Args:
@@ -404,12 +404,12 @@ class Borrowed(Generic[A]):
 
     def flush(self) -> None:
         """Give all entries back."""
-        for index, entries in self.cut():
+        for index, entries in self.snapshot():
             self._tables[index].put_all(entries)
         self.arrays.counts[:] = 0
         self._known = 0
 
-    def cut(self) -> Iterator[tuple[int, dict[Any, Any]]]:
+    def snapshot(self) -> Iterator[tuple[int, dict[Any, Any]]]:
         """The entries as they are now, some at a time: which table's they are, and by key."""
         return self._pieces(self.arrays.frozen())
 

@@ -229,7 +229,7 @@ class _Extreme(Aggregate):
         return b if (b < a if self._least else b > a) else a
 
 
-class Best(Aggregate):
+class MinMaxBy(Aggregate):
     """min_by and max_by: the record with the smallest or the largest value.
 
     Attributes:
@@ -276,8 +276,8 @@ _KINDS: Final[dict[str, type[Aggregate]]] = {
     "avg": _Average,
     "min": _Extreme,
     "max": _Extreme,
-    "min_by": Best,
-    "max_by": Best,
+    "min_by": MinMaxBy,
+    "max_by": MinMaxBy,
 }
 
 

@@ -41,7 +41,7 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
     emitted must not change with it, nor with what else the function keeps.
     """
 
-    handles_marks = True
+    handles_watermarks = True
     calls_functions = True
     keeps_keys = True
 
@@ -94,11 +94,11 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
         self.tries_columns = self._on_columns.fits
         return made is not None
 
-    def cut(self) -> Iterator[Piece]:
+    def state_pieces(self) -> Iterator[Piece]:
         """Take the state, what is kept in arrays among it."""
         backend = self.keyed_backend()
-        entries = () if self._on_columns is None else self._on_columns.cut()
-        return chain(super().cut(), (backend.piece(STATE_NAME, one) for _, one in entries))
+        entries = () if self._on_columns is None else self._on_columns.snapshot()
+        return chain(super().state_pieces(), (backend.piece(STATE_NAME, one) for _, one in entries))
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Reduce every record into its key's value."""
@@ -117,8 +117,8 @@ class ReduceOperator(FunctionOperator[ReduceSpec]):
     def _emit(self, made: RecordBatch) -> None:
         if not self.context.batch:
             self.output.emit(made)
-        elif made.marks:
-            self.output.emit_watermark(made.marks[-1][1])
+        elif made.watermarks:
+            self.output.emit_watermark(made.watermarks[-1][1])
 
     def _reduce_all(self, batch: RecordBatch, rows: list[Any], out: list[Any]) -> None:
         table = self._state.table

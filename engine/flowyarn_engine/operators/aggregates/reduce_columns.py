@@ -18,7 +18,14 @@ import pyarrow as pa
 from flowyarn.common.typeinfo import TupleTypeInfo
 from flowyarn.expressions.columns import Evaluation, outer_names
 from flowyarn.expressions.tree import Argument, Binary, Field, Node
-from flowyarn.expressions.values import Inexact, Integers, Record, Unfit, full, kind_of
+from flowyarn.expressions.values import (
+    Integers,
+    NotVectorizable,
+    Record,
+    RowFallbackRequired,
+    full,
+    kind_of,
+)
 from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.operators.aggregates import arrays
 from flowyarn_engine.operators.aggregates.arrays import Array
@@ -84,9 +91,9 @@ class ColumnReduce:
                 reduced = self._reduced(batch)
             self._failures = 0
             return reduced
-        except Unfit:
+        except NotVectorizable:
             self.fits = False
-        except Inexact:
+        except RowFallbackRequired:
             self._failures += 1
             self.fits = self._failures <= FAILURES_MAX
         return None
@@ -97,14 +104,14 @@ class ColumnReduce:
             self._borrowed.flush()
             self._borrowed = None
 
-    def cut(self) -> Iterator[tuple[int, dict[Any, Any]]]:
-        """What keys have come to now, as far as it is not in the table: see `Borrowed.cut`."""
-        return iter(()) if self._borrowed is None else self._borrowed.cut()
+    def snapshot(self) -> Iterator[tuple[int, dict[Any, Any]]]:
+        """What keys have come to now, as far as it is not in the table: see `Borrowed.snapshot`."""
+        return iter(()) if self._borrowed is None else self._borrowed.snapshot()
 
     def _reduced(self, batch: RecordBatch) -> RecordBatch:
         columns, width = batch.columns(), len(self._results)
         if not isinstance(batch.type_info, TupleTypeInfo) or columns.num_columns != width:
-            raise Unfit("records of another shape")
+            raise NotVectorizable("records of another shape")
         every = columns.columns
         key = every.pop(self._key)
         values = list(map(_numbers_in, every))
@@ -112,10 +119,10 @@ class ColumnReduce:
             self._borrowed = arrays.Borrowed([self._table], _Records(self._key, values))
         kept = self._borrowed.arrays
         if [value.dtype for value in kept.values] != [value.dtype for value in values]:
-            raise Unfit("columns of other types than before")
+            raise NotVectorizable("columns of other types than before")
         numbers = self._borrowed.number([key], batch.key_numbers)
         if numbers is None:
-            raise Unfit("keys that cannot be numbered, or state of another form")
+            raise NotVectorizable("keys that cannot be numbered, or state of another form")
         groups = arrays.group(numbers, len(self._borrowed.keys))
         order, own, starts, lengths = groups
         records = [value.take(order) for value in values]
@@ -125,7 +132,7 @@ class ColumnReduce:
             self._go_through(kept, groups, records, self._borrowed.keys)
         for column, record in zip(every, records, strict=True):
             if column.type.bit_width < 64 and not _fits(record, column.type):
-                raise Inexact("a result that is too large for its column")
+                raise RowFallbackRequired("a result that is too large for its column")
         kept.counts[own] = 1
         made = []
         for value, record, column in zip(kept.values, records, every, strict=True):
@@ -142,7 +149,7 @@ class ColumnReduce:
     ) -> None:
         """Let the results take the records' place: what the function gives, one after the other."""
         if len(keys) < _KEYS_MIN:
-            raise Inexact("few keys")
+            raise RowFallbackRequired("few keys")
         order, own, starts, _ = groups
         known = np.flatnonzero(kept.counts.take(own))
         if len(known):  # new keys keep their first record unchanged; only known ones are reduced
@@ -167,7 +174,7 @@ class ColumnReduce:
             value = full(evaluation.value(node), count)
             kind = new[len(applied)].dtype.kind
             if kind_of(value) != {"i": "int", "f": "float"}[kind]:
-                raise Unfit("the function gives another type than it is given")
+                raise NotVectorizable("the function gives another type than it is given")
             applied.append(value.values if isinstance(value, Integers) else np.asarray(value))
         return applied
 
@@ -196,13 +203,13 @@ class ColumnReduce:
         # The user's function may raise anything. The error is dropped here: the reduce runs again
         # record by record, and raises it there with the record's context.
         except Exception:
-            raise Inexact("the function fails") from None
+            raise RowFallbackRequired("the function fails") from None
         results = list(zip(*values, strict=True))
         del results[position]
         for record, field in zip(records, results, strict=True):
             numbers = arrays.exact(field, record.dtype)
             if numbers is None:
-                raise Inexact("the function gives other numbers than it is given")
+                raise RowFallbackRequired("the function gives other numbers than it is given")
             record[start:end] = numbers
 
 
@@ -220,7 +227,7 @@ def _add_up(kept: _Records, groups: arrays.Groups, records: list[Array]) -> None
     for values, record in zip(kept.values, records, strict=True):
         before = np.where(has_record, values.take(groups.numbers), 0)
         if arrays.largest_of(before) + arrays.largest_of(record) * len(record) > arrays.LONG_MAX:
-            raise Inexact("integers of more than 64 bits")
+            raise RowFallbackRequired("integers of more than 64 bits")
         arrays.running(np.add, before, groups, record)
 
 
@@ -241,8 +248,8 @@ def _numbers_in(column: pa.Array) -> Array:
         Inexact: there are nulls among them.
     """
     if not (pa.types.is_signed_integer(column.type) or column.type == pa.float64()):
-        raise Unfit(f"a column of the type {column.type}")
+        raise NotVectorizable(f"a column of the type {column.type}")
     if column.null_count:
-        raise Inexact("there are nulls")
+        raise RowFallbackRequired("there are nulls")
     values: Array = column.to_numpy()
     return values if values.dtype.itemsize == 8 else values.astype(np.int64)

@@ -46,7 +46,7 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
 
     takes_columns = True
 
-    handles_marks = True
+    handles_watermarks = True
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
@@ -79,12 +79,12 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
         self._tables = [table(_TABLE.format(i)) for i in range(len(self.spec.aggregates))]
         self._first = table("_aggregate/first")
 
-    def cut(self) -> Iterator[Piece]:
+    def state_pieces(self) -> Iterator[Piece]:
         """Take the state, what is in arrays among it."""
         backend = self.keyed_backend()
-        borrowed = () if self._borrowed is None else self._borrowed.cut()
+        borrowed = () if self._borrowed is None else self._borrowed.snapshot()
         pieces = (backend.piece(_TABLE.format(index), entries) for index, entries in borrowed)
-        return chain(super().cut(), pieces)
+        return chain(super().state_pieces(), pieces)
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Aggregate, on whichever face the batch has."""
@@ -96,8 +96,8 @@ class AggregateOperator(FunctionOperator[AggregateSpec]):
             results = self._by_rows(batch)
         if not self.context.batch:
             self.output.emit(results)
-        elif batch.marks:
-            self.output.emit_watermark(batch.marks[-1][1])
+        elif batch.watermarks:
+            self.output.emit_watermark(batch.watermarks[-1][1])
 
     def _give_back(self) -> None:
         """Have all states in the tables."""

@@ -281,7 +281,7 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
 
     # ---------------------------------------------------------------------------------- state
 
-    def cut(self) -> Iterator[Piece]:
+    def state_pieces(self) -> Iterator[Piece]:
         """Take what is in flight too, with the watermarks between."""
         entries: list[tuple[Any, int]] = []
         watermarks: list[tuple[int, int]] = []
@@ -291,7 +291,7 @@ class AsyncWaitOperator(FunctionOperator[AsyncWaitSpec]):
             elif isinstance(one, Watermark):
                 watermarks.append((len(entries), one.timestamp_ms))
         own = items_piece(_WATERMARKS, [(self._place(), watermarks)], "union")
-        return chain([items_piece(_IN_FLIGHT, entries), own], super().cut())
+        return chain([items_piece(_IN_FLIGHT, entries), own], super().state_pieces())
 
     def restore_piece(self, piece: Piece) -> None:
         if piece.state.name == _IN_FLIGHT:

@@ -109,7 +109,7 @@ class _ReadOnlyContext(
 class BroadcastProcessOperator(RowProcessOperator[BroadcastProcessSpec]):
     """Input 0 is the stream, input 1 the broadcast side."""
 
-    can_put_aside = True
+    can_dead_letter = True
     #: Whether the broadcast input has ended.
     _complete = False
 

@@ -23,13 +23,13 @@ class Chunk:
     def __init__(self, with_timestamps: bool, private: bool) -> None:
         self._timed = with_timestamps
         self._private = private
-        self.marks: list[tuple[int, int]] = []
+        self.watermarks: list[tuple[int, int]] = []
         self._reset()
 
     def _reset(self) -> None:
         self.rows: list[Any] = []
         self.timestamps: array[int] | None = array("q") if self._timed else None
-        self.marks = []
+        self.watermarks = []
 
     def with_timestamps(self) -> None:
         """From here on results have timestamps; those before have none."""
@@ -48,7 +48,9 @@ class Chunk:
 
     def take(self) -> RecordBatch:
         """What is there, as a batch; then start anew."""
-        marks = tuple(self.marks)
-        batch = RecordBatch(self.rows, None, self.timestamps, marks=marks, private=self._private)
+        watermarks = tuple(self.watermarks)
+        batch = RecordBatch(
+            self.rows, None, self.timestamps, watermarks=watermarks, private=self._private
+        )
         self._reset()
         return batch

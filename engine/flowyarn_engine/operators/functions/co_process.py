@@ -19,7 +19,7 @@ from flowyarn_engine.operators.sorted_input import BOTH
 class CoMapOperator(RowProcessOperator[CoMapSpec]):
     """A CoMapFunction: one record in, one out; a result of None is dropped, as in PyFlink."""
 
-    can_put_aside = True
+    can_dead_letter = True
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
@@ -38,7 +38,12 @@ class CoMapOperator(RowProcessOperator[CoMapSpec]):
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Apply the input's function to every record."""
-        if self.keyed or batch.marks or batch.timestamps is not None or self.puts_aside:
+        if (
+            self.keyed
+            or batch.watermarks
+            or batch.timestamps is not None
+            or self.dead_letters_enabled
+        ):
             self.process_rows(batch, self._calls[input_index], input_index)
             return
         rows = batch.rows()
@@ -55,7 +60,7 @@ class CoMapOperator(RowProcessOperator[CoMapSpec]):
 class CoFlatMapOperator(RowProcessOperator[CoFlatMapSpec]):
     """A CoFlatMapFunction: one record in, any number out."""
 
-    can_put_aside = True
+    can_dead_letter = True
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
@@ -78,7 +83,7 @@ class CoFlatMapOperator(RowProcessOperator[CoFlatMapSpec]):
 class CoProcessOperator(RowProcessOperator[CoProcessSpec]):
     """A CoProcessFunction, or a KeyedCoProcessFunction with state and timers."""
 
-    can_put_aside = True
+    can_dead_letter = True
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Call the input's function with every record."""

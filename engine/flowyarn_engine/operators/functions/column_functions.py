@@ -61,19 +61,19 @@ class ColumnFunction:
         import numpy as np
 
         from flowyarn.expressions.columns import Evaluation, outer_names
-        from flowyarn.expressions.values import Inexact, Unfit
+        from flowyarn.expressions.values import NotVectorizable, RowFallbackRequired
 
         try:
             if expression.parameters != 1:
-                raise Unfit("a function of one record")
+                raise NotVectorizable("a function of one record")
             arguments = [record_of(batch)]
             evaluation = Evaluation(arguments, len(batch), outer_names(self._function))
             with np.errstate(all="ignore"):
                 result = use(evaluation, expression.result)
-        except Unfit:
+        except NotVectorizable:
             self._failures = FAILURES_MAX + 1
             return None
-        except Inexact:
+        except RowFallbackRequired:
             self._failures += 1
             return None
         self._failures = 0
@@ -118,7 +118,7 @@ class ColumnFunction:
     def _columns(
         self, batch: RecordBatch, evaluation: Evaluation, result: Node
     ) -> tuple[list[pa.Array], TypeInformation]:
-        from flowyarn.expressions.values import Unfit
+        from flowyarn.expressions.values import NotVectorizable
 
         result = evaluation.after_steps(result)
         if isinstance(result, Items | NewRow):
@@ -130,20 +130,20 @@ class ColumnFunction:
             if isinstance(result, Items):
                 return columns, Types.TUPLE(kinds)
             if not evaluation.makes_rows(result):
-                raise Unfit(f"{result.maker} is something else")
+                raise NotVectorizable(f"{result.maker} is something else")
             return columns, Types.ROW_NAMED(list(result.names), kinds)
         if _passed_on(batch, evaluation, result) is None:
             return columns_of(evaluation.value(result), len(batch))
         column, field_type = _field_of(batch, evaluation, result)
         if _has_fields(field_type):
-            raise Unfit("a record inside of records")
+            raise NotVectorizable("a record inside of records")
         return [column], field_type
 
     def _as_declared(
         self, columns: list[pa.Array], kind: TypeInformation
     ) -> tuple[list[pa.Array], TypeInformation]:
         """The columns in the type that was declared, where records are held to it."""
-        from flowyarn.expressions.values import Inexact, Unfit
+        from flowyarn.expressions.values import NotVectorizable, RowFallbackRequired
         from flowyarn.records.arrow import arrow_schema, cast_column
 
         declared = self._blob.output_type
@@ -152,9 +152,9 @@ class ColumnFunction:
             return columns, kind
         schema = arrow_schema(declared)
         if _has_fields(declared) != _has_fields(kind) or len(schema) != len(columns):
-            raise Unfit("another type was declared")
+            raise NotVectorizable("another type was declared")
         if isinstance(kind, RowTypeInfo) and _names(kind) != _names(declared):
-            raise Unfit("other names were declared")
+            raise NotVectorizable("other names were declared")
         converted = []
         for column, wanted in zip(columns, schema.types, strict=True):
             if column.type == wanted:
@@ -162,9 +162,9 @@ class ColumnFunction:
             elif _is_wider(column.type, wanted):
                 converted.append(_cast(cast_column, column, wanted))
             else:
-                raise Unfit(f"{wanted} was declared for {column.type}")
+                raise NotVectorizable(f"{wanted} was declared for {column.type}")
         if any(one is None for one in converted):
-            raise Inexact("a number does not fit into the declared type")
+            raise RowFallbackRequired("a number does not fit into the declared type")
         return converted, declared
 
     # -------------------------------------------------------------------------------- flat_map
@@ -261,20 +261,20 @@ def field_types(batch: RecordBatch) -> Sequence[TypeInformation]:
 
 def record_of(batch: RecordBatch) -> Any:
     """The records of a batch of columns, as the argument of an expression."""
-    from flowyarn.expressions.values import Record, Unfit, read_column
+    from flowyarn.expressions.values import NotVectorizable, Record, read_column
     from flowyarn.records.arrow import hold_values
 
     type_info, columns = batch.type_info, batch.columns().columns
     if type_info is None:
-        raise Unfit("records of an unknown type")
+        raise NotVectorizable("records of an unknown type")
     if len(field_types(batch)) != len(columns):
-        raise Unfit("columns of another type")
+        raise NotVectorizable("columns of another type")
     readable = [hold_values(type_info, [index]) for index in range(len(columns))]
     if _has_fields(type_info):
         names = type_info.get_field_names() if isinstance(type_info, RowTypeInfo) else None
         return Record(columns, names, readable)
     if not readable[0]:
-        raise Unfit("values in an encoded form")
+        raise NotVectorizable("values in an encoded form")
     return read_column(columns[0])
 
 

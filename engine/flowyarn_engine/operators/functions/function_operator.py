@@ -48,7 +48,7 @@ from flowyarn_engine.state.operator_state import OperatorStateBackend
 if TYPE_CHECKING:
     from flowyarn_engine.operators.operator import OperatorContext, Output
     from flowyarn_engine.state.backends import KeyedStateBackend
-    from flowyarn_engine.state.key_state import StateOfKey
+    from flowyarn_engine.state.key_state import KeyState
     from flowyarn_engine.state.snapshot import Piece
 
 S = TypeVar("S", bound=OperatorSpec)
@@ -155,7 +155,7 @@ class FunctionOperator(Operator[S]):
     #: input is that records are in the order of their timestamps.
     keeps_keys = False
     #: Whether a record can be left out on which the function fails, without harm to others.
-    can_put_aside = False
+    can_dead_letter = False
 
     def __init__(self, spec: S) -> None:
         super().__init__(spec)
@@ -166,7 +166,7 @@ class FunctionOperator(Operator[S]):
         self._opened = False
         self._cut_for = 0
         self._as_files = False
-        self.state_before: list[StateOfKey] | None = None
+        self.state_before: list[KeyState] | None = None
         #: The time of the record on which the function has failed, if it has one.
         self.failed_at_ms: int | None = None
         #: The object on which the function has failed, and a copy from before the call.
@@ -184,8 +184,8 @@ class FunctionOperator(Operator[S]):
             None if key is None else key_reader(key) for key in context.blob.keys
         ]
         self.keyed = any(reader is not None for reader in self.key_readers)
-        self.puts_aside = (
-            self.can_put_aside
+        self.dead_letters_enabled = (
+            self.can_dead_letter
             and Configuration(context.configuration).get(options.FAILED_RECORDS) > 0
             and not any(map(is_ours, self.spec.functions))
         )
@@ -259,7 +259,7 @@ class FunctionOperator(Operator[S]):
 
         return remembering
 
-    def put_aside(self, error: Exception, time_ms: int = NO_TIMESTAMP) -> bool:
+    def dead_letter(self, error: Exception, time_ms: int = NO_TIMESTAMP) -> bool:
         """Put the record aside on which a function has failed; whether that was done.
 
         Args:
@@ -272,7 +272,7 @@ class FunctionOperator(Operator[S]):
         # An error from elsewhere, such as a key selector, has no record to store.
         has_record = self.failed_record is not None
         try:
-            return has_record and self.context.put_aside(self, checkpoint_id, error)
+            return has_record and self.context.dead_letter(self, checkpoint_id, error)
         finally:
             self.failed_record = None
 
@@ -312,7 +312,7 @@ class FunctionOperator(Operator[S]):
     def close(self) -> None:
         """Close the user's functions, if they were opened."""
         try:
-            if self._opened and self.puts_aside:
+            if self._opened and self.dead_letters_enabled:
                 self.context.flush_dead_letters()
         finally:
             self._close()
@@ -388,14 +388,18 @@ class FunctionOperator(Operator[S]):
         """
         return True
 
-    def cut(self) -> Iterator[Piece]:
+    def state_pieces(self) -> Iterator[Piece]:
         """Take everything that is state."""
-        pieces = self.operator_state.cut(self.writes_broadcast_state())
-        return pieces if self._backend is None else chain(pieces, self._backend.cut(self._as_files))
+        pieces = self.operator_state.snapshot(self.writes_broadcast_state())
+        return (
+            pieces
+            if self._backend is None
+            else chain(pieces, self._backend.snapshot(self._as_files))
+        )
 
     def snapshot(self, checkpoint: CheckpointRequest) -> Iterator[Piece]:
         """Take the state, after the functions had their say."""
-        if self.puts_aside:
+        if self.dead_letters_enabled:
             self.context.flush_dead_letters()
         if self.context.batch:
             assert checkpoint.ended, "in BATCH mode only what sinks are to commit is in one"
@@ -408,7 +412,7 @@ class FunctionOperator(Operator[S]):
         self._cut_for = checkpoint.checkpoint_id
         self._notes_state = False
         self._as_files = checkpoint.as_files
-        return iter(()) if checkpoint.ended else self._with_key_type(self.cut())
+        return iter(()) if checkpoint.ended else self._with_key_type(self.state_pieces())
 
     def _with_key_type(self, pieces: Iterator[Piece]) -> Iterator[Piece]:
         key_type = self._key_type_after("")
@@ -438,9 +442,9 @@ class FunctionOperator(Operator[S]):
     def notify_checkpoint(self, checkpoint_id: int, completed: bool) -> None:
         """A checkpoint is over: nobody wants more of it. (A newer barrier may have been faster.)"""
         if checkpoint_id >= self._cut_for:
-            self.operator_state.drop_cut()
+            self.operator_state.abort_snapshot()
             if self._backend is not None:
-                self._backend.drop_cut()
+                self._backend.abort_snapshot()
         for function in self.context.blob.spec.functions:
             if isinstance(function, CheckpointListener):
                 with self.context.user_code():
@@ -473,7 +477,7 @@ class FunctionOperator(Operator[S]):
             if batch is None:
                 break
             self.emit_chunk(batch)
-            if self.singly or not self.output.available():
+            if self.single_record_mode or not self.output.available():
                 self.suspended = True
                 return
         self.suspended = False
@@ -484,7 +488,7 @@ class FunctionOperator(Operator[S]):
 
     def results_at_once(self) -> int:
         """How many results functions may give before they are emitted."""
-        return 1 if self.singly else CHUNK_ROWS_MAX
+        return 1 if self.single_record_mode else CHUNK_ROWS_MAX
 
     def emit_chunk(self, batch: RecordBatch) -> None:
         """Emit one chunk."""

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 class ProcessOperator(RowProcessOperator[ProcessSpec]):
     """A ProcessFunction on a stream without key."""
 
-    can_put_aside = True
+    can_dead_letter = True
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Call the function with every record."""
@@ -29,7 +29,7 @@ class ProcessOperator(RowProcessOperator[ProcessSpec]):
 class KeyedProcessOperator(RowProcessOperator[KeyedProcessSpec]):
     """A KeyedProcessFunction, or a ProcessFunction on a keyed stream."""
 
-    can_put_aside = True
+    can_dead_letter = True
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
@@ -73,8 +73,8 @@ class GroupsOperator(KeyedProcessOperator):
         self.output.emit(RecordBatch.from_rows(changes))
         # Changes of groups have no timestamps, so they may overtake the watermarks within the
         # batch.
-        if batch.marks:
-            self.process_watermark(batch.marks[-1][1])
+        if batch.watermarks:
+            self.process_watermark(batch.watermarks[-1][1])
 
 
 @implements(KeyedProcessSpec)

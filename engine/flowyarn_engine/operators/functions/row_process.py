@@ -85,7 +85,7 @@ class RowProcessOperator(FunctionOperator[S]):
         row_context: what is handed to user functions.
     """
 
-    handles_marks = True
+    handles_watermarks = True
     calls_functions = True
     #: The user's timer function, where there is one.
     on_timer: Callable[[int, Any], Iterable[Any] | None] | None = None
@@ -100,7 +100,7 @@ class RowProcessOperator(FunctionOperator[S]):
         self.row_context = self.make_row_context()
         configuration = Configuration(context.configuration)
         self._in_time_order = (
-            self.by_key and self.has_timers() and configuration.get(options.IN_TIME_ORDER)
+            self.by_key and self.has_timers() and configuration.get(options.INTERLEAVE_TIMERS)
         ) and not any(map(is_ours, context.blob.spec.functions))
         for function in self.context.blob.spec.functions:
             self.on_timer = getattr(function, "on_timer", None)
@@ -152,12 +152,12 @@ class RowProcessOperator(FunctionOperator[S]):
         out = Chunk(batch.timestamps is not None, not self.only_reads)
         start = 0
         try:
-            for offset, watermark in batch.marks:
+            for offset, watermark in batch.watermarks:
                 yield from self._rows(batch, keys, start, offset, call, out)
                 start = offset
                 if not self.by_key:
                     yield from self._advance(watermark, out)
-                    out.marks.append((len(out.rows), watermark))
+                    out.watermarks.append((len(out.rows), watermark))
                 elif self.has_due_timers(watermark) or self._in_time_order:
                     yield from self._end_key(out)
             yield from self._rows(batch, keys, start, len(batch), call, out)
@@ -168,12 +168,12 @@ class RowProcessOperator(FunctionOperator[S]):
             if out.rows:
                 yield out.take()
             raise
-        if out.rows or out.marks:
+        if out.rows or out.watermarks:
             yield out.take()
 
     def _guarded(self, call: Call) -> Call:
         """Wrap a function so that a failed call emits nothing and can be dead-lettered."""
-        return self.remembering_record(all_or_nothing(call)) if self.puts_aside else call
+        return self.remembering_record(all_or_nothing(call)) if self.dead_letters_enabled else call
 
     def _end_key(self, out: Chunk) -> Iterator[RecordBatch]:
         """The records of a key are through: its time is over."""
@@ -239,7 +239,7 @@ class RowProcessOperator(FunctionOperator[S]):
     ) -> Iterator[RecordBatch]:
         """Call a function for each step, and collect what it gives; see `_call_all`."""
         steps = self.noting_state(steps)
-        if not self.puts_aside:
+        if not self.dead_letters_enabled:
             return self._call_all(steps, holder, call, out, in_event_time)
         return self._calls_that_may_fail(iter(steps), holder, call, out, in_event_time)
 
@@ -252,7 +252,7 @@ class RowProcessOperator(FunctionOperator[S]):
                 yield from self._call_all(steps, holder, call, out, in_event_time)
                 return
             except Exception as error:
-                if not self.put_aside(error, self.row_context.time):
+                if not self.dead_letter(error, self.row_context.time):
                     raise
 
     def _call_all(
@@ -441,10 +441,10 @@ def emit_with_side_outputs(output: Output, batch: RecordBatch) -> None:
     if found.keys() == {None}:
         output.emit(batch)
         return
-    if batch.marks:
+    if batch.watermarks:
         # Side outputs need the watermarks within a batch, too, at the same place between the
         # records.
-        for piece in batch.at_marks():
+        for piece in batch.split_at_watermarks():
             if isinstance(piece, int):
                 output.emit_watermark(piece)
             else:

@@ -51,7 +51,7 @@ class _RowFunctionOperator(FunctionOperator[S]):
     """
 
     calls_functions = True
-    can_put_aside = True
+    can_dead_letter = True
 
     def setup(self, context: OperatorContext, output: Output) -> None:
         super().setup(context, output)
@@ -88,7 +88,7 @@ class _RowFunctionOperator(FunctionOperator[S]):
     def results(self, batch: RecordBatch, function: Callable[[Any], Any], out: list[Any]) -> None:
         """Add a function's result for every record; those before one that fails are there."""
         append, copies = out.append, not self.only_reads
-        if self.puts_aside:
+        if self.dead_letters_enabled:
             function = self.remembering_record(function)
         rows, keys = batch.rows(), self.keys_to_set(batch)
         if keys is None and not copies:
@@ -119,7 +119,7 @@ def _time_of(batch: RecordBatch, index: int) -> int:
 class MapOperator(_RowFunctionOperator[MapSpec]):
     """One record in, one out."""
 
-    handles_marks = True
+    handles_watermarks = True
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
         """Apply the function to every record."""
@@ -136,7 +136,7 @@ class MapOperator(_RowFunctionOperator[MapSpec]):
                 self.results(batch, self.function, rows)
         except Exception as error:
             self.emit_chunk(self._mapped(batch, rows))
-            if not self.put_aside(error, _time_of(batch, len(rows))):
+            if not self.dead_letter(error, _time_of(batch, len(rows))):
                 raise
             return self.behind(batch, len(rows))
         self.emit_chunk(self._mapped(batch, rows))
@@ -166,7 +166,7 @@ def mapped(batch: RecordBatch, rows: list[Any], *, private: bool) -> RecordBatch
 class FilterOperator(_RowFunctionOperator[FilterSpec]):
     """Keeps the records for which the function is true."""
 
-    handles_marks = True
+    handles_watermarks = True
     passes_on = True
 
     def process_batch(self, batch: RecordBatch, input_index: int = 0) -> None:
@@ -181,7 +181,9 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
         function = self.function
         if not (self.only_reads or all_immutable(rows)):
             batch, function = self._lasting(batch)
-        elif batch.timestamps is None and not (batch.marks or self.keyed or self.puts_aside):
+        elif batch.timestamps is None and not (
+            batch.watermarks or self.keyed or self.dead_letters_enabled
+        ):
             self._filter_plain(batch, rows)
             return None
         kept: list[Any] = []
@@ -190,7 +192,7 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
                 self.results(batch, function, kept)
         except Exception as error:
             self.output.emit(batch.slice(0, len(kept)).filter(kept))
-            if not self.put_aside(error, _time_of(batch, len(kept))):
+            if not self.dead_letter(error, _time_of(batch, len(kept))):
                 raise
             return self.behind(batch, len(kept))
         self.output.emit(batch.filter(kept))
@@ -198,7 +200,7 @@ class FilterOperator(_RowFunctionOperator[FilterSpec]):
 
     def process_columns(self, batch: RecordBatch, input_index: int) -> bool:
         """Choose records by their columns, if that can be."""
-        kept = None if batch.marks else self.on_columns.filtered(batch)
+        kept = None if batch.watermarks else self.on_columns.filtered(batch)
         if kept is not None:
             self.output.emit(kept)
         return kept is not None
@@ -259,17 +261,17 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
 
     def _chunks_of(self, batch: RecordBatch) -> Iterator[RecordBatch]:
         keys = self.keys_to_set(batch)
-        if keys is None and batch.timestamps is None and not self.puts_aside:
+        if keys is None and batch.timestamps is None and not self.dead_letters_enabled:
             return self._plain(batch.rows())
         times = repeat(NO_TIMESTAMP) if batch.timestamps is None else batch.timestamps
         steps = zip(keys or repeat(None), batch.rows(), times)  # noqa: B905
         out = Chunk(batch.timestamps is not None, not self.only_reads)
         sets_key = keys is not None
-        if not self.puts_aside:
+        if not self.dead_letters_enabled:
             return self._keyed_or_timed(steps, sets_key, out, self.function)
-        return self._put_aside_or_given(steps, sets_key, out)
+        return self._dead_letter_or_emit(steps, sets_key, out)
 
-    def _put_aside_or_given(
+    def _dead_letter_or_emit(
         self, steps: Iterator[_Step], sets_key: bool, out: Chunk
     ) -> Iterator[RecordBatch]:
         """What the records give on which the function does not fail."""
@@ -287,7 +289,7 @@ class FlatMapOperator(_RowFunctionOperator[FlatMapSpec]):
                 yield from self._keyed_or_timed(noted, sets_key, out, function)
                 return
             except Exception as error:
-                if not self.put_aside(error, time):
+                if not self.dead_letter(error, time):
                     raise
 
     def _plain(self, rows: list[Any]) -> Iterator[RecordBatch]:
@@ -366,7 +368,7 @@ class ProjectOperator(Operator[ProjectSpec]):
     takes_columns = True
     only_reads = True
 
-    handles_marks = True
+    handles_watermarks = True
 
     def __init__(self, spec: ProjectSpec) -> None:
         super().__init__(spec)

@@ -325,12 +325,12 @@ class LegacySourceOperator(FunctionOperator[LegacySourceSpec], SourceOperator[Le
         if not self._stopped:
             self._handoff.let_go()
 
-    def cut(self) -> Iterator[Piece]:
+    def state_pieces(self) -> Iterator[Piece]:
         """Take the function's state, and whether it has ended."""
         task, handoff = self.context.task, self._handoff
         ended = handoff.done and handoff.error is None
         item = ((task.parallelism, task.subtask_index), ended)
-        return chain([items_piece(_ENDED, [item], "union")], super().cut())
+        return chain([items_piece(_ENDED, [item], "union")], super().state_pieces())
 
     def restore_piece(self, piece: Piece) -> None:
         """Take back state; also that of other subtasks, if it says whether they had ended."""

@@ -122,7 +122,9 @@ class SourceReaderOperator(SourceOperator[SourceSpec]):
         splits = self._source.deserialize_splits(data)
         if self._watermarks is not None:
             for split in splits:
-                self._watermarks.added(split.split_id, is_led=self._source.leads_event_time(split))
+                self._watermarks.added(
+                    split.split_id, is_led=self._source.uses_enumerator_watermarks(split)
+                )
         reader.add_splits(splits)
 
     def _open_watermarks(self) -> None:

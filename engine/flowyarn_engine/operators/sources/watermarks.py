@@ -4,9 +4,9 @@ Splits are read at different paces, so each has an `EventTime` of its own and th
 is the smallest of theirs. An idle split is left out of it, and a finished one does not count any
 more.
 
-A split is *led* where its source says so (`Source.leads_event_time`): its watermark is the last one
-that the enumerator has sent before it. How far its own records have come, the enumerator is told
-when the split ends.
+A split is *led* where its source says so (`Source.uses_enumerator_watermarks`): its watermark is
+the last one that the enumerator has sent before it. How far its own records have come, the
+enumerator is told when the split ends.
 """
 
 from __future__ import annotations
@@ -79,12 +79,12 @@ class SplitWatermarks:
         split = self._splits[split_id]
         split.idle = False
         batch = split.assign(batch)
-        if batch.marks and (len(self._splits) > 1 or self._led):
+        if batch.watermarks and (len(self._splits) > 1 or self._led):
             # With several splits, the watermarks of one mean nothing alone. They are removed, and
             # the combined watermark follows the batch.
-            batch = batch.with_marks()
-        elif batch.marks:
-            self._emitted = max(self._emitted, batch.marks[-1][1])
+            batch = batch.with_watermarks()
+        elif batch.watermarks:
+            self._emitted = max(self._emitted, batch.watermarks[-1][1])
         return batch
 
     def finished(self, split_id: str) -> int:

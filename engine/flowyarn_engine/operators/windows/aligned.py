@@ -132,7 +132,7 @@ class AlignedWindows(Windows):
 
     def add_batch(self, batch: RecordBatch) -> bool:
         if self._dense is not None:
-            on_columns = batch.has_columns and not (batch.has_rows or batch.marks)
+            on_columns = batch.has_columns and not (batch.has_rows or batch.watermarks)
             return on_columns and self._by_columns(batch, self._dense)
         return self._key_function is not None and self._reduced(batch)
 
@@ -142,7 +142,7 @@ class AlignedWindows(Windows):
         So each record is touched once, while it is in the cache. False where it takes more.
         """
         stamps = self._stamps(batch)
-        if stamps is None or batch.marks or batch.keys is not None:
+        if stamps is None or batch.watermarks or batch.keys is not None:
             return False
         start = self._placement.of_all(stamps)
         if start is None or self._is_over(start):
@@ -346,7 +346,7 @@ class AlignedWindows(Windows):
         if self._dense is None or arrays is None or self._operator.calls:
             yield from self._fire_keys(window, window.tables[0].key_chunks(CHUNK_ROWS_MAX), out)
             return
-        if out.rows or out.marks:
+        if out.rows or out.watermarks:
             yield out.take()
         columns, type_info = arrays.results(), self._contents.type_info
         stamp = array("q", [window.window.max_timestamp()])
@@ -375,7 +375,7 @@ class AlignedWindows(Windows):
 
     # ---------------------------------------------------------------------------------- state
 
-    def cut(self) -> Iterator[Piece]:
+    def snapshot(self) -> Iterator[Piece]:
         arrays = [
             (window.name, window.window.start, window.dense.frozen())
             for window in chain(self._windows.open.values(), self._windows.fired.values())

@@ -16,7 +16,7 @@ import pyarrow as pa
 
 from flowyarn.common.fields import column_indices
 from flowyarn.records.arrow import hold_values
-from flowyarn.records.batch import KeyNumbers, RecordBatch
+from flowyarn.records.batch import KeyIds, RecordBatch
 from flowyarn_engine.keys.key_index import KeyIndex
 from flowyarn_engine.operators.aggregates.arrays import (
     CAPACITY_MIN,
@@ -24,7 +24,7 @@ from flowyarn_engine.operators.aggregates.arrays import (
     Array,
     field_columns,
 )
-from flowyarn_engine.operators.aggregates.builtin import Best
+from flowyarn_engine.operators.aggregates.builtin import MinMaxBy
 from flowyarn_engine.operators.aggregates.results import AggregateResults
 
 _ALL: Final = slice(None)
@@ -53,7 +53,7 @@ class DenseKeys:
         """The keys, by number."""
         return self._index.values if self.columns else [0]
 
-    def number(self, records: pa.RecordBatch, given: KeyNumbers | None = None) -> Array | None:
+    def number(self, records: pa.RecordBatch, given: KeyIds | None = None) -> Array | None:
         """The number of each record's key; None where the columns are not fit for it."""
         if records.schema != self.schema:
             return None
@@ -70,7 +70,7 @@ class DenseKeys:
 class _BestRecords:
     """Each key's best record, in columns: of a min_by or max_by."""
 
-    def __init__(self, aggregate: Best) -> None:
+    def __init__(self, aggregate: MinMaxBy) -> None:
         self._aggregate = aggregate
         #: The greatest or least records of some batches: numbers of keys, values, records. A key
         #: may be in several parts.
@@ -133,7 +133,7 @@ class DenseWindow:
         self._best = {
             index: _BestRecords(aggregate)
             for index, aggregate in enumerate(fields.aggregates)
-            if isinstance(aggregate, Best)
+            if isinstance(aggregate, MinMaxBy)
         }
         #: Numbers of the window's keys in the order of their first records, and those records.
         self._order: list[Array] = []

@@ -97,7 +97,7 @@ class Windows(ABC):
         """When the next window without a timer ends by the clock."""
         return None
 
-    def cut(self) -> Iterator[Piece]:
+    def snapshot(self) -> Iterator[Piece]:
         """Take what is not in the backend's tables now."""
         return iter(())
 
@@ -126,7 +126,7 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         super().__init__(spec)
         self._make_windows = make_windows
         self._joins = joins
-        self.handles_marks = not joins
+        self.handles_watermarks = not joins
         self.takes_columns = make_windows.takes_many and isinstance(spec.aggregation, tuple)
         # Whether BATCH mode leaves the input unsorted: windows that hold one value for each key
         # take many keys at once at little cost.
@@ -170,10 +170,10 @@ class WindowOperator(RowProcessOperator[WindowSpec]):
         for restored in restored_windows(self):
             self.windows.put(restored)
 
-    def cut(self) -> Iterator[Piece]:
+    def state_pieces(self) -> Iterator[Piece]:
         # The windows are cut now; their snapshot is written later, in pieces.
-        written = self.windows.cut()
-        return chain(super().cut(), written)
+        written = self.windows.snapshot()
+        return chain(super().state_pieces(), written)
 
     # -------------------------------------------------------------------------------- records
 

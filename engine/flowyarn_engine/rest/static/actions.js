@@ -23,21 +23,21 @@ async function act({ redraw, refresh }, doing, work) {
   refresh();
 }
 
-const FOLDER = { label: "Folder", placeholder: "where the job's options say" };
+const DIRECTORY = { label: "Directory", placeholder: "where the job's options say" };
 
 function savepoint(job, tools) {
-  confirmation("Take a savepoint?", "The job goes on meanwhile.", "Take it", (folder) => act(tools, "A savepoint is taken", async () => {
-    const { location } = await carryOut(`jobs/${job.jid}/savepoints`, { "target-directory": folder || null });
+  confirmation("Take a savepoint?", "The job goes on meanwhile.", "Take it", (directory) => act(tools, "A savepoint is taken", async () => {
+    const { location } = await carryOut(`jobs/${job.jid}/savepoints`, { "target-directory": directory || null });
     return `Savepoint stored in ${location}.`;
-  }), FOLDER);
+  }), DIRECTORY);
 }
 
 function stop(job, tools) {
-  confirmation(`Stop “${short(named(job))}” with a savepoint?`, "It can go on from there: flow run -s.", "Stop the job", (folder) => act(tools, "The job stops", async () => {
+  confirmation(`Stop “${short(named(job))}” with a savepoint?`, "It can go on from there: flow run -s.", "Stop the job", (directory) => act(tools, "The job stops", async () => {
     const path = `jobs/${job.jid}`;
-    const { location } = await carryOut(`${path}/stop`, { targetDirectory: folder || null }, `${path}/savepoints`);
+    const { location } = await carryOut(`${path}/stop`, { targetDirectory: directory || null }, `${path}/savepoints`);
     return `Savepoint stored in ${location}.`;
-  }), FOLDER);
+  }), DIRECTORY);
 }
 
 function rescale(job, tools) {

@@ -162,7 +162,7 @@ class Viewer {
   }
 }
 
-/** The log that a process writes now, among those of its folder. */
+/** The log that a process writes now, among those of its directory. */
 function own(source, files) {
   const kind = source === "jobmanager" ? "jobmanager" : "taskmanager";
   const fitting = files.filter((file) => file.name.includes(kind) && file.name.endsWith(".log"));

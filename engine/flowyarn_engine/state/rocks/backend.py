@@ -48,7 +48,7 @@ class RocksDBStateBackend(KeyedStateBackend):
         max_parallelism: the number of key groups.
         clock: tells the processing time that time-to-live goes by.
         configuration: the job's options.
-        work_dir: the slot's work folder, or "".
+        work_dir: the slot's work directory, or "".
         key_groups: those of this subtask; all, if not given.
     """
 
@@ -126,13 +126,13 @@ class RocksDBStateBackend(KeyedStateBackend):
         taken = [queue.number for queue in self._queues.values()]
         return RocksTimerQueue(self._store, _unused_queue(taken))
 
-    def cut(self, as_files: bool = False) -> Iterator[Piece]:
+    def snapshot(self, as_files: bool = False) -> Iterator[Piece]:
         """Take the state as it is now, all tables in one view of the database, or as its files."""
         for table in self._live.values():
             table.write_back()
         if not as_files:
-            return super().cut()
-        held = [(name, queue.cut_held()) for name, queue in self._queues.items()]
+            return super().snapshot()
+        held = [(name, queue.snapshot_cached()) for name, queue in self._queues.items()]
         timers = (self._timers(name, part) for name, parts in held for part in parts)
         return chain([self._frozen()], timers)
 
@@ -184,7 +184,7 @@ class RocksDBStateBackend(KeyedStateBackend):
     def _add(self, piece: Piece) -> None:
         """Add what is in the files of another database: rows stay as they are."""
         database = database_of(piece)
-        view = view_of(piece, str(self._store.folder))
+        view = view_of(piece, str(self._store.directory))
         first, last = self._key_groups
         groups = range(
             max(first, piece.state.key_groups[0]), min(last, piece.state.key_groups[1]) + 1

@@ -1,8 +1,8 @@
 """Lists and maps of keys in RocksDB: a row for each value of a map, and for each piece of a list.
 
 So a value of a map is read and written alone, and adding to a list reads nothing. In memory stands,
-of keys used lately, what was read or changed: a `Held`. As in `rocks_table`, `entries` are those
-that may have changes, and become `_clean` when they are written.
+of keys used lately, what was read or changed: a `CachedCollection`. As in `rocks_table`, `entries`
+are those that may have changes, and become `_clean` when they are written.
 
 Maps are iterated in the order of their keys' encodings (integers ascending), whatever is in memory.
 """
@@ -53,7 +53,7 @@ def encode_part(part: Any) -> bytes:
     return encoded
 
 
-class Held:
+class CachedCollection:
     """What memory has of one key's list or map.
 
     Attributes:
@@ -92,17 +92,17 @@ class RocksCollections(RocksRows):
         super().__init__(*args)
         self._size = 0
 
-    def held(self, key: Any) -> Held:
+    def held(self, key: Any) -> CachedCollection:
         """What memory has of a key's collection, to be changed before anybody else is asked for."""
         if self._size >= self._limit:
             self.write_back()
-        held: Held | None = self.entries.get(key)
+        held: CachedCollection | None = self.entries.get(key)
         if held is None:
-            held = self.entries[key] = self._clean.pop(key, None) or Held()
+            held = self.entries[key] = self._clean.pop(key, None) or CachedCollection()
             self._size += held.size + 1
         return held
 
-    def grown(self, held: Held, by: int) -> None:
+    def grown(self, held: CachedCollection, by: int) -> None:
         """So many values were added to what memory holds."""
         held.size += by
         self._size += by
@@ -122,7 +122,7 @@ class RocksCollections(RocksRows):
             held.changed[part] = None
         return value
 
-    def complete(self, key: Any, held: Held, parts_max: float = float("inf")) -> bool:
+    def complete(self, key: Any, held: CachedCollection, parts_max: float = float("inf")) -> bool:
         """Bring all of a key's collection into memory, if that is not too much."""
         if held.complete:
             return True
@@ -167,7 +167,7 @@ class RocksCollections(RocksRows):
         piece.extend(values)
         self.grown(held, len(values))
 
-    def _add_piece(self, held: Held, piece: list[Any]) -> None:
+    def _add_piece(self, held: CachedCollection, piece: list[Any]) -> None:
         self.last_piece += 1
         held.last = self.last_piece
         held.set(self.last_piece, piece)
@@ -213,7 +213,7 @@ class RocksCollections(RocksRows):
         held.set(part, value)
 
     def write_back(self) -> None:
-        entries: dict[Any, Held] = self.entries
+        entries: dict[Any, CachedCollection] = self.entries
         if not entries:
             return
         batch = self._store.new_batch()

@@ -1,7 +1,8 @@
-"""Folders of databases. Each goes with its process, however that ends: what a killed one has left,
-the next one removes that makes a folder in the same place.
+"""Directories of databases. Each goes with its process, however that ends: what a killed one has
+left, the next one removes that makes a directory in the same place.
 
-Whoever uses a folder holds a lock in it, which the system takes back from a process that is gone.
+Whoever uses a directory holds a lock in it, which the system takes back from a process that is
+gone.
 """
 
 from __future__ import annotations
@@ -18,18 +19,18 @@ from typing import Final
 _PREFIX: Final = "flowyarn-rocksdb-"
 _LOCK: Final = "in-use"
 
-#: Folders that this process has searched for databases of dead processes.
+#: Directories that this process has searched for databases of dead processes.
 _swept: Final[set[str]] = set()
 
 
-class DatabaseFolder:
-    """A new folder, which is removed with this object, or by `remove`.
+class DatabaseDirectory:
+    """A new directory, which is removed with this object, or by `remove`.
 
     Args:
         base: where it is made; None: among the temporary files.
 
     Attributes:
-        path: the folder.
+        path: the directory.
 
     Raises:
         OSError: it cannot be made.
@@ -45,28 +46,28 @@ class DatabaseFolder:
 
 
 def _made(base: str) -> tuple[Path, int]:
-    """A new folder with its lock."""
+    """A new directory with its lock."""
     while True:
         path = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=base))
         try:
             lock = _locked(path, os.O_CREAT)
         except BlockingIOError:
-            continue  # another process's `remove_left` deleted the folder in between
+            continue  # another process's `remove_left` deleted the directory in between
         if (path / _LOCK).exists():
             return path, lock
         os.close(lock)
 
 
 def remove_left(base: str) -> None:
-    """Remove the folders there whose processes are gone."""
+    """Remove the directories there whose processes are gone."""
     for path in Path(base).glob(f"{_PREFIX}*"):
-        # The folder belongs to another user, or has no lock yet because it is just being made.
+        # The directory belongs to another user, or has no lock yet because it is just being made.
         with suppress(OSError):
             _remove(path, _locked(path))
 
 
 def _locked(path: Path, flags: int = 0) -> int:
-    """Take the lock of a folder.
+    """Take the lock of a directory.
 
     Raises:
         OSError: somebody has it, or there is none.

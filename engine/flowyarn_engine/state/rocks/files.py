@@ -76,14 +76,14 @@ def _state(key_groups: Any, **state: Any) -> StateInfo:
     return StateInfo(key_groups=tuple(key_groups), **state)
 
 
-def view_of(piece: Piece, folder: str | None = None) -> StoreView:
-    """The rows that are in the files of a piece, which are brought to a folder for that.
+def view_of(piece: Piece, directory: str | None = None) -> StoreView:
+    """The rows that are in the files of a piece, which are brought to a directory for that.
 
     Args:
-        folder: where that is made; None: among the temporary files.
+        directory: where that is made; None: among the temporary files.
     """
     assert piece.files is not None, "the piece of a database"
-    return StoreView.restored(database_of(piece).manifest, piece.files, folder)
+    return StoreView.restored(database_of(piece).manifest, piece.files, directory)
 
 
 def rows_of(view: StoreView, table: int, groups: range) -> Iterator[tuple[bytes, bytes]]:
@@ -92,18 +92,18 @@ def rows_of(view: StoreView, table: int, groups: range) -> Iterator[tuple[bytes,
     return chain.from_iterable(view.rows(start + _pack_group(group)) for group in groups)
 
 
-def entries_in(piece: Piece, groups: range, folder: str | None = None) -> Iterator[Piece]:
+def entries_in(piece: Piece, groups: range, directory: str | None = None) -> Iterator[Piece]:
     """What is in the files of a piece, as the pieces of a savepoint.
 
     Args:
         groups: the key groups whose entries are wanted; timers come all.
-        folder: as that of `view_of`.
+        directory: as that of `view_of`.
     """
     first, last = piece.state.key_groups
     wanted = range(max(first, groups.start), min(last + 1, groups.stop))
     if not wanted:
         return
-    database, view = database_of(piece), view_of(piece, folder)
+    database, view = database_of(piece), view_of(piece, directory)
     for number, _, state in database.tables:
         info = replace(state, key_groups=(wanted.start, wanted.stop - 1))
         rows = rows_of(view, number, wanted)

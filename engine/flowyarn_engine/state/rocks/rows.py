@@ -207,7 +207,7 @@ class RocksRows(StateTable):
 
     # ----------------------------------------------------------------------------- snapshots
 
-    def cut(self, now_ms: int) -> Iterator[Part]:
+    def snapshot(self, now_ms: int) -> Iterator[Part]:
         """Take the entries as they are now."""
         self.write_back()
         return self._written(self._store.view(), now_ms)

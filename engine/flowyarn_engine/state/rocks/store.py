@@ -1,8 +1,8 @@
-"""One RocksDB of one operator: its folder, its share of memory, its rows.
+"""One RocksDB of one operator: its directory, its share of memory, its rows.
 
 All databases of a slot share one block cache and one budget for write buffers, so their memory
 has one limit whatever the number of operators. There is no write-ahead log: after a failure state
-comes from a checkpoint, never from this folder.
+comes from a checkpoint, never from this directory.
 
 *Pitfall of rocksdict*: iterators of its `Snapshot` see what was written after it (its `get` does
 not). A consistent view is therefore a `Checkpoint`: hard links to the files, opened for reading.
@@ -27,8 +27,8 @@ from flowyarn.common.configuration import Configuration
 from flowyarn.config import options
 from flowyarn.errors import ConfigurationError, OutputError, StateError
 from flowyarn.io.filesystems import is_local, local_path
-from flowyarn_engine.state.backends import local_folder
-from flowyarn_engine.state.rocks.directories import DatabaseFolder
+from flowyarn_engine.state.backends import local_directory
+from flowyarn_engine.state.rocks.directories import DatabaseDirectory
 from flowyarn_engine.state.snapshot import PieceFiles
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ _FILES_UNMERGED_MAX: Final = 8
 #: All files are merged when outdated rows take more than this percentage of the live ones.
 _OUTDATED_PERCENT_MAX: Final = 100
 
-#: The name of the database's folder within the folder of the store.
+#: The name of the database's directory within the directory of the store.
 _DATABASE: Final = "db"
 
 #: Files of tables end with `.sst` and never change. The files `CURRENT` and `MANIFEST-...` say
@@ -107,15 +107,15 @@ class SharedMemory:
 
 
 class LinkedFiles:
-    """The tables of a database as they were: links in a folder, which goes with this object.
+    """The tables of a database as they were: links in a directory, which goes with this object.
 
     Attributes:
         paths: where each file is, by a name that no other file ever has.
     """
 
-    def __init__(self, folder: Path, paths: Mapping[str, str]) -> None:
+    def __init__(self, directory: Path, paths: Mapping[str, str]) -> None:
         self.paths = paths
-        self._remove = weakref.finalize(self, shutil.rmtree, folder, True)
+        self._remove = weakref.finalize(self, shutil.rmtree, directory, True)
 
     @property
     def names(self) -> Collection[str]:
@@ -134,7 +134,7 @@ class LinkedFiles:
 class StoreView:
     """The rows as they were; may be read on another thread. Its files go with it."""
 
-    _folder: DatabaseFolder | None = None
+    _directory: DatabaseDirectory | None = None
 
     def __init__(self, path: Path, database_options: rocksdict.Options) -> None:
         from rocksdict import AccessType, Rdict
@@ -144,21 +144,21 @@ class StoreView:
 
     @classmethod
     def restored(
-        cls, manifest: Mapping[str, bytes], files: PieceFiles, folder: str | None = None
+        cls, manifest: Mapping[str, bytes], files: PieceFiles, directory: str | None = None
     ) -> StoreView:
-        """The rows of a database whose files are brought here first, into a folder of their own.
+        """The rows of a database whose files are brought here first, into a directory of their own.
 
         Args:
             manifest, files: those of `freeze`.
-            folder: where that is made; None: among the temporary files.
+            directory: where that is made; None: among the temporary files.
         """
         from rocksdict import Options
 
-        own = DatabaseFolder(folder)
+        own = DatabaseDirectory(directory)
         path = own.path / _DATABASE
         _bring(path, manifest, files)
         view = cls(path, Options(raw_mode=True))
-        view._folder = own
+        view._directory = own
         return view
 
     def rows(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -171,18 +171,18 @@ class StoreView:
 
 
 class RocksStore:
-    """A database in a folder of its own.
+    """A database in a directory of its own.
 
     Args:
         configuration: `state.backend.rocksdb.*` and `io.tmp.dirs`.
-        work_dir: the slot's work folder; "" where it has none.
+        work_dir: the slot's work directory; "" where it has none.
 
     Attributes:
-        folder: removed by `close`.
+        directory: removed by `close`.
 
     Raises:
-        ConfigurationError: `state.backend.rocksdb.localdir` names no local folder.
-        OutputError: the folder cannot be made or written.
+        ConfigurationError: `state.backend.rocksdb.localdir` names no local directory.
+        OutputError: the directory cannot be made or written.
     """
 
     def __init__(self, configuration: Mapping[str, str], work_dir: str = "") -> None:
@@ -194,18 +194,18 @@ class RocksStore:
         self._options = _database_options(self._memory)
         if settings.get(options.CHECKPOINTS_INCREMENTAL):
             _rewrite_seldom(self._options)
-        base = _folder(settings) or local_folder(configuration, work_dir)
+        base = _directory(settings) or local_directory(configuration, work_dir)
         try:
             if base is not None:
                 os.makedirs(base, exist_ok=True)
-            self._folder = DatabaseFolder(base)
-            self.folder = self._folder.path
+            self._directory = DatabaseDirectory(base)
+            self.directory = self._directory.path
             self._open()
         except Exception as error:
             raise OutputError(
                 f"RocksDB could not be opened in {base or tempfile.gettempdir()}",
                 detail=str(error),
-                hint="name a local folder with state.backend.rocksdb.localdir or io.tmp.dirs",
+                hint="name a local directory with state.backend.rocksdb.localdir or io.tmp.dirs",
             ) from error
         self._write_options = rocksdict.WriteOptions()
         # `disable_wal` is an attribute; the package's stub declares a method.
@@ -221,7 +221,7 @@ class RocksStore:
     def _open(self) -> None:
         import rocksdict
 
-        self._database = rocksdict.Rdict(str(self.folder / _DATABASE), self._options)
+        self._database = rocksdict.Rdict(str(self.directory / _DATABASE), self._options)
         #: Gives the bytes under a key, or None; for a list of keys, a list.
         self.get: Any = self._database.get
 
@@ -233,7 +233,7 @@ class RocksStore:
             StateError: they do not make a database.
         """
         self._database.close()
-        path = self.folder / _DATABASE
+        path = self.directory / _DATABASE
         shutil.rmtree(path)
         self._names = _bring(path, manifest, files)
         try:
@@ -252,7 +252,7 @@ class RocksStore:
             self._database.write(batch, self._write_options)
         except Exception as error:
             raise OutputError(
-                f"state could not be written to RocksDB in {self.folder}",
+                f"state could not be written to RocksDB in {self.directory}",
                 detail=str(error),
                 hint="is the disk full? see state.backend.rocksdb.localdir",
             ) from error
@@ -301,21 +301,21 @@ class RocksStore:
 
     def freeze(self) -> tuple[dict[str, bytes], LinkedFiles]:
         """All files as they are now: the small ones that say what there is, and the tables."""
-        folder = self._link()
+        directory = self._link()
         manifest, paths = {}, {}
-        for path in folder.iterdir():
+        for path in directory.iterdir():
             if path.suffix == _TABLE:
                 paths[self._names.get(path.name) or f"{self._mark}-{path.name}"] = str(path)
             elif path.name.startswith(_MANIFEST):
                 manifest[path.name] = path.read_bytes()
-        return manifest, LinkedFiles(folder, paths)
+        return manifest, LinkedFiles(directory, paths)
 
     def _link(self) -> Path:
-        """A new folder with links to all files as they are now."""
+        """A new directory with links to all files as they are now."""
         from rocksdict import Checkpoint
 
         self._views += 1
-        path = self.folder / f"view-{self._views}"
+        path = self.directory / f"view-{self._views}"
         Checkpoint(self._database).create_checkpoint(str(path))
         return path
 
@@ -325,41 +325,41 @@ class RocksStore:
         return self._database.property_int_value("rocksdb.estimate-num-keys") or 0
 
     def close(self) -> None:
-        """Close the database and remove its folder."""
+        """Close the database and remove its directory."""
         self._database.close()
-        self._folder.remove()
+        self._directory.remove()
 
 
-def _bring(folder: Path, manifest: Mapping[str, bytes], files: PieceFiles) -> dict[str, str]:
+def _bring(directory: Path, manifest: Mapping[str, bytes], files: PieceFiles) -> dict[str, str]:
     """Make a database of its files.
 
     Returns:
         By the name that a table has there, the one that it has for ever.
     """
-    folder.mkdir(exist_ok=True)
+    directory.mkdir(exist_ok=True)
     for name, data in manifest.items():
-        (folder / name).write_bytes(data)
+        (directory / name).write_bytes(data)
     names = {name.rpartition("-")[2]: name for name in files.names}
-    files.fetch({name: str(folder / local) for local, name in names.items()})
+    files.fetch({name: str(directory / local) for local, name in names.items()})
     return names
 
 
-def _folder(settings: Configuration) -> str | None:
-    """The configured folder for the next database: of several, each gets one in turn."""
-    folders = []
+def _directory(settings: Configuration) -> str | None:
+    """The configured directory for the next database: of several, each gets one in turn."""
+    directories = []
     for part in (settings.get(options.ROCKSDB_LOCAL_DIR) or "").split(","):
         if not is_local(part.strip()):
             raise ConfigurationError(
-                f"{options.ROCKSDB_LOCAL_DIR.key}: {part.strip()} is no local folder",
-                hint="name folders on the machines that run the job, such as /data/1,/data/2",
+                f"{options.ROCKSDB_LOCAL_DIR.key}: {part.strip()} is no local directory",
+                hint="name directories on the machines that run the job, such as /data/1,/data/2",
             )
-        # Colons separate folders, except for the colon in `file:`.
-        folders += re.findall(r"(?:file:)?[^:]+", part.strip())
-    if not folders:
+        # Colons separate directories, except for the colon in `file:`.
+        directories += re.findall(r"(?:file:)?[^:]+", part.strip())
+    if not directories:
         return None
-    # Slots with the same number of databases must not all begin with the first folder, so the
+    # Slots with the same number of databases must not all begin with the first directory, so the
     # process id shifts the choice.
-    return local_path(folders[(os.getpid() + next(_numbers)) % len(folders)])
+    return local_path(directories[(os.getpid() + next(_numbers)) % len(directories)])
 
 
 def _database_options(memory: SharedMemory) -> rocksdict.Options:

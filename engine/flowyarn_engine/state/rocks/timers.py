@@ -153,13 +153,13 @@ class RocksTimerQueue(TimerQueue):
         stored = [(_time_of(row), *pickling.loads(data)) for row, data in rows if self._first]
         return super().of_key(key) + [(time, space) for time, of, space in stored if of == key]
 
-    def cut_held(self) -> Iterator[Part]:
+    def snapshot_cached(self) -> Iterator[Part]:
         """Take the timers in memory as they are now."""
-        return super().cut()
+        return super().snapshot()
 
-    def cut(self) -> Iterator[Part]:
+    def snapshot(self) -> Iterator[Part]:
         """Take the timers as they are now."""
-        held = self.cut_held()
+        held = self.snapshot_cached()
         return chain(held, timers_in(self._store.view(), self.number)) if self._first else held
 
 

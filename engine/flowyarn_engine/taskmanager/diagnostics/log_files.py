@@ -17,7 +17,7 @@ NO_LOGS: Final = {"launch_container.sh", "directory.info"}
 
 
 def answer_log_request(request: pb.LogRequest, log_dir: str) -> pb.LogChunk:
-    """What is asked for. Nothing outside of the log folder is ever read.
+    """What is asked for. Nothing outside of the log directory is ever read.
 
     A file that cannot be read (another user's, rotated away meanwhile, a name that no file can
     have) is missing.
@@ -33,19 +33,19 @@ def _answer(request: pb.LogRequest, log_dir: str) -> pb.LogChunk:
     if request.threads:
         chunk.data = json.dumps(thread_infos()).encode()
         return chunk
-    folder = Path(log_dir) if log_dir else None
-    if folder is None or not folder.is_dir():
+    directory = Path(log_dir) if log_dir else None
+    if directory is None or not directory.is_dir():
         chunk.missing = not request.list
         return chunk
     if request.list:
-        for path in sorted(folder.iterdir()):
+        for path in sorted(directory.iterdir()):
             if path.is_file() and not path.is_symlink() and path.name not in NO_LOGS:
                 status = path.stat()
                 chunk.names.append(path.name)
                 chunk.sizes.append(status.st_size)
                 chunk.mtimes_ms.append(status.st_mtime_ns // 1_000_000)
         return chunk
-    path = folder / Path(request.name).name
+    path = directory / Path(request.name).name
     outside = path.name != request.name or path.name in NO_LOGS
     if outside or path.is_symlink() or not path.is_file():
         chunk.missing = True

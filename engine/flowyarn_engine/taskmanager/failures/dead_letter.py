@@ -22,7 +22,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 logger = logging.getLogger(__name__)
 
 
-class PutAside:
+class DeadLetterReporter:
     """Writes the dead-letter records of one operator of a task.
 
     Args:
@@ -121,7 +121,7 @@ class PutAside:
 
     def _report(self) -> None:
         call = pb.FailedCall(
-            put_aside=True,
+            dead_letter=True,
             operator_id=self._context.operator_id,
             subtask_index=self._task.subtask_index,
             number=self._inherited + self._written,

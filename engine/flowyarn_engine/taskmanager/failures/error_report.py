@@ -23,7 +23,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 #: Longer error texts are cut: a message has to carry them, and a person has to read them.
 TEXT_MAX: Final = 64 * 1024
 
-#: The folders of our own modules. (`flowyarn.__file__` is None in a program that lies beside a
+#: The directories of our own modules. (`flowyarn.__file__` is None in a program that lies beside a
 #: checkout of that name.)
 OURS: Final = tuple(
     os.path.dirname(os.path.abspath(module.__file__ or "")) + os.sep

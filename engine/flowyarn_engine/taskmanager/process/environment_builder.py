@@ -1,10 +1,10 @@
-"""Makes a folder of a job's environment: packages from an archive or by pip, archives unpacked.
+"""Makes a directory of a job's environment: packages from an archive or by pip, archives unpacked.
 
     python -m flowyarn_engine.taskmanager.process.environment_builder < instructions
 
 A process of its own: it may take long and much memory, loads a file system's client, and whoever
-asked goes on meanwhile. Instructions are JSON, see `Instructions`; what went wrong is JSON on
-standard output, see `Trouble`.
+asked goes on meanwhile. Instructions are JSON, see `BuildRequest`; what went wrong is JSON on
+standard output, see `BuildFailure`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 from flowyarn.errors import ClusterError, FlowyarnError, InputError
-from flowyarn.system.cache_directory import cache_folder
+from flowyarn.system.cache_directory import cache_directory
 from flowyarn.system.pip import pip_install
 
 _PR_SET_PDEATHSIG: Final = 1
@@ -35,7 +35,7 @@ class Source(TypedDict):
     """A file that travelled with a job.
 
     sha256: of its bytes. name: as the user called it. path: where it is on this machine, or empty:
-    it is fetched from `url`. target: where it is unpacked, below the folder.
+    it is fetched from `url`. target: where it is unpacked, below the directory.
     """
 
     sha256: str
@@ -45,21 +45,21 @@ class Source(TypedDict):
     target: str
 
 
-class Instructions(TypedDict):
+class BuildRequest(TypedDict):
     """What to make.
 
-    folder: is made, complete or not at all. archives: are unpacked into it. requirements: a
+    directory: is made, complete or not at all. archives: are unpacked into it. requirements: a
     requirements.txt and maybe a zip of the only packages to use, to be installed by pip with
-    `python`; then nothing is made in `folder`, which is printed instead.
+    `python`; then nothing is made in `directory`, which is printed instead.
     """
 
-    folder: str
+    directory: str
     archives: list[Source]
     requirements: list[Source]
     python: str
 
 
-class Trouble(TypedDict):
+class BuildFailure(TypedDict):
     """Why nothing was made: a FlowyarnError's parts."""
 
     error_class: str
@@ -68,8 +68,8 @@ class Trouble(TypedDict):
     hint: str | None
 
 
-def build(instructions: Instructions) -> Path:
-    """Carry instructions out; the folder that was made.
+def build(instructions: BuildRequest) -> Path:
+    """Carry instructions out; the directory that was made.
 
     Raises:
         InputError: an archive cannot be unpacked.
@@ -77,35 +77,36 @@ def build(instructions: Instructions) -> Path:
     """
     if instructions["requirements"]:
         return install(instructions["requirements"], instructions["python"])
-    folder = Path(instructions["folder"])
-    partial = folder.with_name(f"{folder.name}.partial")
+    directory = Path(instructions["directory"])
+    partial = directory.with_name(f"{directory.name}.partial")
     shutil.rmtree(partial, ignore_errors=True)
     partial.mkdir(mode=0o700, parents=True)
     try:
         for source in instructions["archives"]:
             unpack(source, partial)
-        partial.rename(folder)
+        partial.rename(directory)
     finally:
         shutil.rmtree(partial, ignore_errors=True)
-    return folder
+    return directory
 
 
-def unpack(source: Source, folder: Path) -> None:
-    """Unpack an archive below a folder, into its target there."""
+def unpack(source: Source, directory: Path) -> None:
+    """Unpack an archive below a directory, into its target there."""
     name = source["name"]
-    target = folder / source["target"]
-    if not target.resolve().is_relative_to(folder.resolve()):
+    target = directory / source["target"]
+    if not target.resolve().is_relative_to(directory.resolve()):
         raise InputError(
-            f"the archive {name} would be unpacked outside of the job's folder: {source['target']}",
-            hint="give a relative target folder without ..",
+            f"the archive {name} would be unpacked outside of the job's directory: "
+            f"{source['target']}",
+            hint="give a relative target directory without ..",
         )
     target.mkdir(parents=True, exist_ok=True)
-    path = Path(source["path"]) if source["path"] else _fetch(source, folder)
+    path = Path(source["path"]) if source["path"] else _fetch(source, directory)
     try:
         if name.endswith((".zip", ".jar", ".whl")):
             with zipfile.ZipFile(path) as archive:
                 for info in archive.infolist():
-                    # A name in the archive may lead out of the folder (`/etc/x`); `extract`
+                    # A name in the archive may lead out of the directory (`/etc/x`); `extract`
                     # corrects it and returns the path of the file it has written.
                     written = Path(archive.extract(info, target))
                     mode = info.external_attr >> 16
@@ -115,7 +116,7 @@ def unpack(source: Source, folder: Path) -> None:
             with tarfile.open(path) as archive_tar:
                 # Links in the archive may lead anywhere, as the python of a virtual environment
                 # does: the archive belongs to the job's owner, who may run any code here anyway.
-                # Files stay within the folder.
+                # Files stay within the directory.
                 if hasattr(tarfile, "tar_filter"):
                     archive_tar.extractall(target, filter="tar")
                 else:  # Python before 3.11.4 has no extraction filters
@@ -127,24 +128,24 @@ def unpack(source: Source, folder: Path) -> None:
             path.unlink()
 
 
-def _tar_filter(archive: tarfile.TarFile, folder: Path) -> Iterator[tarfile.TarInfo]:
+def _tar_filter(archive: tarfile.TarFile, directory: Path) -> Iterator[tarfile.TarInfo]:
     """What tarfile's filter "tar" lets through, and as it changes it.
 
     Each member is checked when those before it are unpacked: one may have been a link.
     """
     for member in archive:
         member.name = member.name.lstrip("/")
-        if not (folder / member.name).resolve().is_relative_to(folder.resolve()):
+        if not (directory / member.name).resolve().is_relative_to(directory.resolve()):
             raise tarfile.TarError(f"{member.name!r} would be extracted outside the destination")
         member.mode &= 0o755
         yield member
 
 
-def _fetch(source: Source, folder: Path) -> Path:
+def _fetch(source: Source, directory: Path) -> Path:
     """Copy a file to this machine; what arrives is what was named."""
     from flowyarn.hadoop.hdfs import filesystem
 
-    path = folder / f".{source['sha256']}"
+    path = directory / f".{source['sha256']}"
     digest = hashlib.sha256()
     try:
         with (
@@ -172,15 +173,15 @@ def _fetch(source: Source, folder: Path) -> Path:
 
 
 def install(sources: list[Source], python: str) -> Path:
-    """Install requirements once on this machine; the folder to import them from."""
+    """Install requirements once on this machine; the directory to import them from."""
     requirements, *packages = sources
     key = hashlib.sha256(
-        # The key includes the kind of machine, since several kinds may share a home folder.
+        # The key includes the kind of machine, since several kinds may share a home directory.
         ":".join(
             [*(source["sha256"] for source in sources), os.uname().machine, sys.version, python]
         ).encode()
     ).hexdigest()
-    base = cache_folder("requirements")
+    base = cache_directory("requirements")
     target = base / key
     with open(base / f"{key}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -189,10 +190,10 @@ def install(sources: list[Source], python: str) -> Path:
         partial = base / f"{key}.partial"
         shutil.rmtree(partial, ignore_errors=True)
         partial.mkdir()
-        folder = partial / "packages" if packages else None
+        directory = partial / "packages" if packages else None
         for package in packages:
             unpack({**package, "name": "packages.zip", "target": "packages"}, partial)
-        trouble = pip_install(python, Path(requirements["path"]), folder, partial / "site")
+        trouble = pip_install(python, Path(requirements["path"]), directory, partial / "site")
         if trouble is not None:
             raise ClusterError(
                 f"the requirements in {requirements['name']} cannot be installed",
@@ -208,12 +209,12 @@ def main() -> int:
     """Carry out the instructions on standard input; the exit code."""
     # The builder is killed with the process that asked for it: nobody else waits for its result.
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-    instructions: Instructions = json.load(sys.stdin)
+    instructions: BuildRequest = json.load(sys.stdin)
     try:
-        folder = build(instructions)
+        directory = build(instructions)
     except (FlowyarnError, OSError) as error:
         known = isinstance(error, FlowyarnError)
-        trouble: Trouble = {
+        trouble: BuildFailure = {
             "error_class": "InputError" if isinstance(error, InputError) else "ClusterError",
             "message": error.message if isinstance(error, FlowyarnError) else str(error),
             "detail": getattr(error, "detail", None) if known else None,
@@ -221,7 +222,7 @@ def main() -> int:
         }
         print(json.dumps(trouble))
         return 1
-    print(json.dumps({"folder": str(folder)}))
+    print(json.dumps({"directory": str(directory)}))
     return 0
 
 

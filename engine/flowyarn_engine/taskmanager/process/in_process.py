@@ -1,7 +1,7 @@
 """Slots in the program's own process: their loop runs on its main thread.
 
 `breakpoint()` in a user's function works there, and a job starts at once. Nothing of the process is
-changed for good: the handler of one signal is put back, folder and search path stay as they are.
+changed for good: the handler of one signal is put back, directory and search path stay as they are.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class InProcessLauncher:
         self._signal = MainThreadSignal(self._check)
         self._current: Slot | None = None
         self._has_run = False
-        self._folder: tempfile.TemporaryDirectory[str] | None = None
+        self._directory: tempfile.TemporaryDirectory[str] | None = None
 
     def attach(self, loop: asyncio.AbstractEventLoop) -> None:
         """Which loop `launch` is called on."""
@@ -88,10 +88,10 @@ class InProcessLauncher:
         load_blob = self._blobs.__getitem__
         files = {}
         if start.job.cached_files:
-            await self.close()  # a restarted job may have a folder from its last attempt
-            self._folder = tempfile.TemporaryDirectory(prefix="flowyarn-")
+            await self.close()  # a restarted job may have a directory from its last attempt
+            self._directory = tempfile.TemporaryDirectory(prefix="flowyarn-")
             files = slot_environment.cached_files(
-                list(start.job.cached_files), load_blob, Path(self._folder.name)
+                list(start.job.cached_files), load_blob, Path(self._directory.name)
             )
         factory = TaskFactory(start.job, load_blob, data_plane, files, clock)
         interrupted = self._interrupted
@@ -133,14 +133,14 @@ class InProcessLauncher:
             self._end_waiting()
         self._waiting.put(None)
 
-    def remove_at_end(self, folder: Path) -> None:
-        """See SlotLauncher: a slot here has no folders of its own."""
+    def remove_at_end(self, directory: Path) -> None:
+        """See SlotLauncher: a slot here has no directories of its own."""
 
     async def close(self) -> None:
         """See SlotLauncher."""
-        if self._folder is not None:
-            self._folder.cleanup()
-            self._folder = None
+        if self._directory is not None:
+            self._directory.cleanup()
+            self._directory = None
 
     def _end_waiting(self) -> None:
         """End the slots that nobody will run any more."""

@@ -19,7 +19,7 @@ from typing import Final
 from flowyarn.errors import ClusterError, InputError
 from flowyarn_engine.graph.job_graph_pb2 import Environment
 from flowyarn_engine.rpc.versions import PYTHON_VERSION
-from flowyarn_engine.taskmanager.process.environment_builder import Instructions, Source
+from flowyarn_engine.taskmanager.process.environment_builder import BuildRequest, Source
 from flowyarn_engine.taskmanager.process.zygote_client import child_environment
 
 _BUILDER: Final = "flowyarn_engine.taskmanager.process.environment_builder"
@@ -29,8 +29,8 @@ class JobEnvironments:
     """Makes the parts for the first that needs them, and removes them after the last.
 
     Args:
-        tmp_dir: where folders go; None: the system's temporary folder.
-        remove_at_end: is told of the folder that has to go when this process is gone.
+        tmp_dir: where directories go; None: the system's temporary directory.
+        remove_at_end: is told of the directory that has to go when this process is gone.
     """
 
     def __init__(self, tmp_dir: str | None, remove_at_end: Callable[[Path], None]) -> None:
@@ -41,7 +41,7 @@ class JobEnvironments:
         self._users: dict[str, int] = {}
 
     async def acquire(self, environment: Environment, blob_dir: Path) -> Environment:
-        """An environment with folders and interpreter of this machine, for one more process.
+        """An environment with directories and interpreter of this machine, for one more process.
 
         Args:
             environment: of the job.
@@ -64,14 +64,14 @@ class JobEnvironments:
         local.CopyFrom(environment)
         if environment.archives:
             sources = [_source(archive, environment, blob_dir) for archive in environment.archives]
-            local.archives_folder = str(await self._acquire(archives=sources))
+            local.archives_directory = str(await self._acquire(archives=sources))
         try:
             local.python_executable = _interpreter(local)
             if environment.digest:
                 packed = _source(f"{environment.digest}:packages.tar.gz:.", environment, blob_dir)
-                local.packages_folder = str(await self._acquire(archives=[packed]))
+                local.packages_directory = str(await self._acquire(archives=[packed]))
             elif environment.requirements:
-                local.packages_folder = str(await self._install(local, blob_dir))
+                local.packages_directory = str(await self._install(local, blob_dir))
         except BaseException:
             self.release(local)
             raise
@@ -79,17 +79,17 @@ class JobEnvironments:
 
     def release(self, local: Environment) -> None:
         """A process that had `acquire`'s result has ended."""
-        for folder in (local.archives_folder, local.packages_folder):
-            key = Path(folder).name
+        for directory in (local.archives_directory, local.packages_directory):
+            key = Path(directory).name
             if key not in self._users:
-                # only folders that were fetched for jobs are counted: requirements stay on this
+                # only directories that were fetched for jobs are counted: requirements stay on this
                 # machine
                 continue
             self._users[key] -= 1
             if self._users[key] == 0:
                 del self._users[key]
                 del self._making[key]
-                shutil.rmtree(folder, ignore_errors=True)
+                shutil.rmtree(directory, ignore_errors=True)
 
     def close(self) -> None:
         """Remove everything."""
@@ -103,9 +103,9 @@ class JobEnvironments:
         key = hashlib.sha256("\n".join(named).encode()).hexdigest()[:16]
         self._users[key] = self._users.get(key, 0) + 1
         if key not in self._making:
-            folder = self._folder() / key
-            instructions: Instructions = {
-                "folder": str(folder),
+            directory = self._directory() / key
+            instructions: BuildRequest = {
+                "directory": str(directory),
                 "archives": archives,
                 "requirements": [],
                 "python": "",
@@ -128,14 +128,14 @@ class JobEnvironments:
         ]
         return await _build(
             {
-                "folder": "",
+                "directory": "",
                 "archives": [],
                 "requirements": [_source(one, local, blob_dir) for one in described],
                 "python": local.python_executable or sys.executable,
             }
         )
 
-    def _folder(self) -> Path:
+    def _directory(self) -> Path:
         if self._root is None:
             self._root = Path(tempfile.mkdtemp(prefix="flowyarn-env-", dir=self._tmp_dir))
             self._remove_at_end(self._root)
@@ -152,9 +152,9 @@ def _source(described: str, environment: Environment, blob_dir: Path) -> Source:
 def _interpreter(local: Environment) -> str:
     """Where the job's interpreter is: in one of its archives, or on every node."""
     said = local.python_executable
-    if not said or not local.archives_folder or Path(said).is_absolute():
+    if not said or not local.archives_directory or Path(said).is_absolute():
         return said
-    inside = Path(local.archives_folder, said)
+    inside = Path(local.archives_directory, said)
     if inside.exists():
         return str(inside)
     if inside.is_symlink():
@@ -170,12 +170,12 @@ def _interpreter(local: Environment) -> str:
         raise ClusterError(
             f"the job's archives have no interpreter {said}",
             detail=f"they are unpacked into: {', '.join(sorted(targets))}",
-            hint="-pyarch FILE#FOLDER -pyexec FOLDER/bin/python",
+            hint="-pyarch FILE#DIR -pyexec DIRECTORY/bin/python",
         )
     return said
 
 
-async def _build(instructions: Instructions) -> Path:
+async def _build(instructions: BuildRequest) -> Path:
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-m", _BUILDER),
         stdin=asyncio.subprocess.PIPE,
@@ -191,7 +191,7 @@ async def _build(instructions: Instructions) -> Path:
             detail=f"the process that makes it ended with {process.returncode}",
             hint="its standard error says more",
         ) from None
-    if "folder" in said:
-        return Path(said["folder"])
+    if "directory" in said:
+        return Path(said["directory"])
     error_class = InputError if said["error_class"] == "InputError" else ClusterError
     raise error_class(said["message"], detail=said["detail"], hint=said["hint"])

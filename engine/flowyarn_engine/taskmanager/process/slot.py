@@ -27,7 +27,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.diagnostics import profiler
 from flowyarn_engine.taskmanager.diagnostics.watchdog import Watchdog
 from flowyarn_engine.taskmanager.failures.error_report import failure_of
-from flowyarn_engine.taskmanager.task.mailbox import Bell, SlotMailbox
+from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox, Waker
 from flowyarn_engine.taskmanager.task.task_factory import TaskFactory
 from flowyarn_engine.taskmanager.task.task_loop import TaskLoop
 
@@ -124,7 +124,7 @@ class Slot:
 
     def _beside(self) -> TaskLoop:
         """A loop for another thread, which the main one will start."""
-        mailbox = SlotMailbox(Bell())
+        mailbox = SlotMailbox(Waker())
         loop = TaskLoop(self._factory, self._send, mailbox, None, self._clock)
         self._loops.append(loop)
         self._mailbox.post(partial(self._start, loop))

@@ -1,8 +1,8 @@
 """The Python environment of a job, entered by a process of it: `sys.path`, archives, files.
 
 What the processes of a job share (packages, unpacked archives) is there already, made by
-`job_environments`. What travelled as blobs lies in the blob folder, named by sha256; here it gets
-its names back, below the process's own work folder.
+`job_environments`. What travelled as blobs lies in the blob directory, named by sha256; here it
+gets its names back, below the process's own work directory.
 """
 
 from __future__ import annotations
@@ -49,10 +49,10 @@ def prepare(
         known = set(environment.local_paths)
         sys.path[:] = [
             *environment.local_paths,
-            *(folder for folder in sys.path if folder not in known),
+            *(directory for directory in sys.path if directory not in known),
         ]
-    if environment.packages_folder:
-        _add_packages(environment.packages_folder)
+    if environment.packages_directory:
+        _add_packages(environment.packages_directory)
     if environment.python_executable:
         # Functions written for PyFlink look for the interpreter in this variable.
         os.environ["python"] = environment.python_executable  # noqa: SIM112
@@ -61,8 +61,8 @@ def prepare(
         for index, described in enumerate(environment.python_files)
     ]
     sys.path[:0] = python_files
-    if environment.archives_folder:
-        for path in Path(environment.archives_folder).iterdir():
+    if environment.archives_directory:
+        for path in Path(environment.archives_directory).iterdir():
             (work_dir / path.name).symlink_to(path)
     for name in filter(None, os.environ.get(SHIPPED_VARIABLE, "").split("/")):
         # A file of the job's own has precedence over one shipped with the cluster.
@@ -70,7 +70,7 @@ def prepare(
             (work_dir / name).symlink_to(Path(os.environ["PWD"], name))
     os.chdir(work_dir)
     if environment.working_directory and not environment.archives:
-        # Relative paths mean the same as in the program if its working folder exists on this
+        # Relative paths mean the same as in the program if its working directory exists on this
         # machine.
         with contextlib.suppress(OSError):
             os.chdir(environment.working_directory)
@@ -121,40 +121,40 @@ def _set_variables(variables: bytes) -> None:
         name, _, value = part.partition(b"=")
         os.environb[name] = value
     time.tzset()
-    # Python has cached the content of folders since the zygote started.
+    # Python has cached the content of directories since the zygote started.
     importlib.invalidate_caches()
 
 
-def _add_packages(folder: str) -> None:
+def _add_packages(directory: str) -> None:
     """Put installed packages before the cluster's, as if they had been installed for good."""
     before = list(sys.path)
-    site.addsitedir(folder)  # adds the folders that .pth files name, too
+    site.addsitedir(directory)  # adds the directories that .pth files name, too
     sys.path[:] = [*(one for one in sys.path if one not in before), *before]
-    os.environ["PATH"] = f"{folder}/bin{os.pathsep}{os.environ.get('PATH', os.defpath)}"
+    os.environ["PATH"] = f"{directory}/bin{os.pathsep}{os.environ.get('PATH', os.defpath)}"
 
 
 def _place(described: str, index: int, load_blob: Callable[[str], bytes], work_dir: Path) -> str:
-    """Write a Python file under its own name, or unpack one; the folder that `sys.path` needs.
+    """Write a Python file under its own name, or unpack one; the directory that `sys.path` needs.
 
     Packages may open files beside their modules, and load libraries: neither works within a zip.
     """
     digest, name = described.split(":", 1)
-    folder = work_dir / "python-files" / str(index)
-    folder.mkdir(parents=True, exist_ok=True)
+    directory = work_dir / "python-files" / str(index)
+    directory.mkdir(parents=True, exist_ok=True)
     data = load_blob(digest)
     if name.endswith(".py"):
-        (folder / Path(name).name).write_bytes(data)
-        return str(folder)
+        (directory / Path(name).name).write_bytes(data)
+        return str(directory)
     try:
         with zipfile.ZipFile(io.BytesIO(data)) as archive:
-            archive.extractall(folder)
+            archive.extractall(directory)
     except zipfile.BadZipFile as error:
         raise InputError(
             f"the Python file {name} cannot be unpacked",
             detail=str(error),
             hint="it was named with -pyfs or add_python_file; zip, whl and egg files are zips",
         ) from error
-    return str(folder)
+    return str(directory)
 
 
 def _read_url(url: str) -> bytes:

@@ -66,8 +66,8 @@ class SlotLauncher(Protocol):
         """
         ...
 
-    def remove_at_end(self, folder: Path) -> None:
-        """Remove a folder when this process ends without doing so itself."""
+    def remove_at_end(self, directory: Path) -> None:
+        """Remove a directory when this process ends without doing so itself."""
         ...
 
     async def close(self) -> None:
@@ -198,7 +198,7 @@ class ProcessLauncher:
     Args:
         python: the interpreter of jobs that bring none.
         sinks: (what it is, e.g. "3f2a1b slot 0") -> where its output goes.
-        tmp_dir: where jobs' environments are unpacked; None: the system's temporary folder.
+        tmp_dir: where jobs' environments are unpacked; None: the system's temporary directory.
         embedded: below a program, which runs job after job: the zygote is kept for the next, and
             slots have the program's environment variables as they are then.
 
@@ -222,9 +222,9 @@ class ProcessLauncher:
         self._sinks = sinks
         self._environments = JobEnvironments(tmp_dir, self.remove_at_end)
         self._zygotes: dict[str, ZygoteClient] = {}
-        #: Folders that the default zygote removes at its end. If it dies, the next one has to be
-        #: told of them.
-        self._folders: list[Path] = []
+        #: Directories that the default zygote removes at its end. If it dies, the next one has to
+        #: be told of them.
+        self._directories: list[Path] = []
         #: For each interpreter other than the default one, the number of its slots: its zygote ends
         #: with the last of them.
         self._users: dict[str, int] = {}
@@ -245,8 +245,8 @@ class ProcessLauncher:
                 zygote.start()
             self._zygotes[python] = zygote
             if python == self._python:
-                for folder in self._folders:
-                    zygote.remove_at_end(folder)
+                for directory in self._directories:
+                    zygote.remove_at_end(directory)
         return zygote
 
     async def launch(self, start: pb.StartSlot, on_message: OnMessage, on_end: OnEnd) -> SlotHandle:
@@ -334,11 +334,11 @@ class ProcessLauncher:
                 self._ending.add(ending)
                 ending.add_done_callback(self._ending.discard)
 
-    def remove_at_end(self, folder: Path) -> None:
+    def remove_at_end(self, directory: Path) -> None:
         """See SlotLauncher."""
         zygote = self._zygote(self._python)
-        self._folders = [one for one in self._folders if one.exists()] + [folder]
-        zygote.remove_at_end(folder)
+        self._directories = [one for one in self._directories if one.exists()] + [directory]
+        zygote.remove_at_end(directory)
 
     async def close(self) -> None:
         """See SlotLauncher."""

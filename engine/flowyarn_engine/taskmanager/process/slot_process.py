@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from flowyarn.system.clock import SystemClock
-from flowyarn.system.pause_detector import Standstill, watch
+from flowyarn.system.pause_detector import PauseDetector, watch
 from flowyarn_engine.network.connect import DataPlane
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.frames import FrameDecoder, encode
@@ -135,14 +135,14 @@ def start_slot(
     return slot, signal, data_plane
 
 
-def watch_standstill(control: ControlSocket, start: pb.StartSlot) -> Standstill:
+def watch_standstill(control: ControlSocket, start: pb.StartSlot) -> PauseDetector:
     """Have this process ask whether it is still needed after it stood still; `GoOn` says so."""
     question = pb.FromSlot(stood_still=pb.StoodStill())
     limit_s = start.standstill_ms / 1000 or math.inf
     return watch(limit_s, lambda: control.send(question))
 
 
-def _read_control(control: ControlSocket, slot: Slot, standstill: Standstill) -> None:
+def _read_control(control: ControlSocket, slot: Slot, standstill: PauseDetector) -> None:
     while (message := control.receive()) is not None:
         if message.HasField("go_on"):
             standstill.go_on()

@@ -1,16 +1,16 @@
 """The zygote: a small single-threaded Python from which slots are forked in a millisecond.
 
-    python -m flowyarn_engine.taskmanager.process.zygote FD VERSION [FOLDER ...]
+    python -m flowyarn_engine.taskmanager.process.zygote FD VERSION [DIRECTORY ...]
 
 FD is a SOCK_SEQPACKET socket, VERSION the cluster's minor version of Python, which this one must
-have too. The folders hold the cluster's packages, for an interpreter that is not the cluster's:
+have too. The directories hold the cluster's packages, for an interpreter that is not the cluster's:
 what it has itself goes first, except for what the engine needs to be the same everywhere.
 
 One JSON object a packet. From the TaskManager:
     {"fork": id, "kind": module}   with three descriptors: control socket, stdout, stderr; the
                                    child runs the module's `main` with the first
     {"kill": pid}
-    {"remove": path}               a folder to be removed when the TaskManager is gone
+    {"remove": path}               a directory to be removed when the TaskManager is gone
     {"rest": true}                 be no child of the TaskManager's any more; it has no processes
 To the TaskManager:
     {"rests": pid}                        it is now this process
@@ -70,7 +70,7 @@ class Zygote:
         self._children: set[int] = set()
         self._prctl = ctypes.CDLL(None, use_errno=True).prctl
         self._pid = os.getpid()
-        self._folders: list[str] = []
+        self._directories: list[str] = []
         self._unloaded = list(_OFTEN_NEEDED)
 
     def run(self) -> None:
@@ -110,8 +110,8 @@ class Zygote:
             _kill_all(pid)
         for pid in self._children:
             os.waitpid(pid, 0)
-        for folder in self._folders:
-            shutil.rmtree(folder, ignore_errors=True)
+        for directory in self._directories:
+            shutil.rmtree(directory, ignore_errors=True)
 
     def _request(self) -> bool:
         """Carry out one request; False at the end of the socket."""
@@ -125,8 +125,8 @@ class Zygote:
         if "fork" in request:
             self._say(self._answer_fork(request["fork"], request["kind"], descriptors))
         elif "remove" in request:
-            left = [folder for folder in self._folders if os.path.exists(folder)]
-            self._folders = [*left, request["remove"]]
+            left = [directory for directory in self._directories if os.path.exists(directory)]
+            self._directories = [*left, request["remove"]]
         elif "rest" in request:
             self._leave()
         elif request["kill"] in self._children:
@@ -134,7 +134,7 @@ class Zygote:
         return True
 
     def _leave(self) -> None:
-        """Go on as an orphan, which keeps no pipe and no folder of the program's in use."""
+        """Go on as an orphan, which keeps no pipe and no directory of the program's in use."""
         try:
             original = os.fork()
         except OSError:  # a fork can fail when memory is short: the next job starts another zygote
@@ -256,7 +256,7 @@ def _kill_group(pid: int) -> None:
             pass
 
 
-def _load(version: str, folders: list[str]) -> None:
+def _load(version: str, directories: list[str]) -> None:
     """Load what slots need.
 
     Raises:
@@ -266,20 +266,20 @@ def _load(version: str, folders: list[str]) -> None:
     if own_version != version:
         raise ImportError(f"it is Python {own_version}, the cluster runs Python {version}")
     own = list(sys.path)
-    sys.path[:] = [*folders, *own]
+    sys.path[:] = [*directories, *own]
     from flowyarn.system.protected_libraries import load_own_libraries
 
     load_own_libraries()
-    sys.path[:] = [*own, *(folder for folder in folders if folder not in own)]
+    sys.path[:] = [*own, *(directory for directory in directories if directory not in own)]
     from flowyarn_engine.taskmanager.process import slot_process  # noqa: F401
 
 
 def main() -> None:
     """Load what slots need, then wait for requests."""
-    number, version, *folders = sys.argv[1:]
+    number, version, *directories = sys.argv[1:]
     with socket.socket(fileno=int(number)) as control:
         try:
-            _load(version, folders)
+            _load(version, directories)
         except ImportError as error:
             control.send(json.dumps({"trouble": str(error)[:1000]}).encode())
             # Unread requests are received first: closing a socket with unread data could lose what

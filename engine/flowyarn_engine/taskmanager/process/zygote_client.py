@@ -66,7 +66,7 @@ class ZygoteClient:
         """
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         command = [self.python, "-P", "-m", "flowyarn_engine.taskmanager.process.zygote"]
-        libraries = [] if self.python == sys.executable else _library_folders()
+        libraries = [] if self.python == sys.executable else _library_directories()
         try:
             self._process = subprocess.Popen(
                 [*command, str(theirs.fileno()), PYTHON_VERSION, *libraries],
@@ -127,10 +127,10 @@ class ZygoteClient:
             except OSError:
                 self._lost()
 
-    def remove_at_end(self, folder: Path) -> None:
-        """Let the zygote remove a folder when this process is gone, however it ended."""
+    def remove_at_end(self, directory: Path) -> None:
+        """Let the zygote remove a directory when this process is gone, however it ended."""
         if self._connection is not None:
-            self._connection.send(json.dumps({"remove": str(folder)}).encode())
+            self._connection.send(json.dumps({"remove": str(directory)}).encode())
 
     def rest(self) -> bool:
         """Leave the loop until `resume`; False where it is gone, or has processes left.
@@ -299,13 +299,19 @@ def describe_exit(status: int) -> str:
     return f"exit code {os.waitstatus_to_exitcode(status)}"
 
 
-def _library_folders() -> list[str]:
+def _library_directories() -> list[str]:
     """Where this interpreter's packages are, for one that may lack some of them."""
-    return [folder for folder in sys.path if folder.endswith(("site-packages", "dist-packages"))]
+    return [
+        directory
+        for directory in sys.path
+        if directory.endswith(("site-packages", "dist-packages"))
+    ]
 
 
 def child_environment() -> dict[str, str]:
-    """This process's, with the engine's own folders first: a job never brings its own engine."""
+    """This process's, with the engine's own directories first: a job never brings its own
+    engine.
+    """
     roots = []
     # `flowyarn.__file__` is None in a program that lies beside a checkout of that name.
     for module in (flowyarn.errors, flowyarn_engine):

@@ -17,7 +17,7 @@ class SharedUpload:
 
     Args:
         files: the files here.
-        folder: where they are stored.
+        directory: where they are stored.
         new: by name, what those are called there that are not there yet.
         wake: called on another thread in the end.
 
@@ -30,7 +30,7 @@ class SharedUpload:
     def __init__(
         self,
         files: LinkedFiles,
-        folder: str,
+        directory: str,
         new: Mapping[str, str],
         wake: Callable[[], None],
     ) -> None:
@@ -38,7 +38,7 @@ class SharedUpload:
         self.error: Exception | None = None
         self.state_bytes = 0
         self.reused_bytes = 0
-        self._folder = folder
+        self._directory = directory
         self._new = new
         self._wake = wake
         self._dropped = False
@@ -53,15 +53,15 @@ class SharedUpload:
     def _run(self, files: LinkedFiles) -> None:
         """Store what is new. The links go with the thread."""
         paths = [
-            (files.paths[name], filesystems.join(self._folder, stored))
+            (files.paths[name], filesystems.join(self._directory, stored))
             for name, stored in self._new.items()
         ]
         try:
             sizes = {name: os.path.getsize(path) for name, path in files.paths.items()}
             self.state_bytes = sum(sizes.values())
             self.reused_bytes = sum(sizes[name] for name in sizes.keys() - self._new.keys())
-            with filesystems.writing(self._folder):
-                target = files_of(self._folder)
+            with filesystems.writing(self._directory):
+                target = files_of(self._directory)
                 copy_files(LocalFiles(), target, paths, stopped=lambda: self._dropped)
         except Exception as error:  # the library of a storage may raise anything
             self.error = error

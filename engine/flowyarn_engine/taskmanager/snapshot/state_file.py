@@ -22,7 +22,7 @@ class StateFile:
     """A new file. Its methods are called on the task's thread.
 
     Args:
-        path: where it is made; the folder exists.
+        path: where it is made; the directory exists.
         wake: called on the other thread when there is room again, and in the end.
 
     Attributes:
@@ -97,7 +97,7 @@ class StateFile:
             raise
         finally:
             if self._dropped:
-                # A file that cannot be removed here goes with the checkpoint's folder.
+                # A file that cannot be removed here goes with the checkpoint's directory.
                 with suppress(Exception):
                     files.remove(self._path)
 

@@ -39,7 +39,7 @@ def read_state(
     """
     return {
         operator.operator_id: _cancellable(
-            _pieces(restore.folder, operator.operator_id, operator.shares), user_code
+            _pieces(restore.directory, operator.operator_id, operator.shares), user_code
         )
         for operator in restore.operators
     }
@@ -56,16 +56,16 @@ def _cancellable(
         yield piece
 
 
-def stored_files(subtask: int, restore: bytes, folder: str) -> StoredFiles:
+def stored_files(subtask: int, restore: bytes, directory: str) -> StoredFiles:
     """What of a task's files is shared already, as it begins.
 
     Args:
         subtask: the task's index.
         restore: a TaskRestore; empty: it begins anew.
-        folder: that of the job's checkpoints. Files of another job may go at any time.
+        directory: that of the job's checkpoints. Files of another job may go at any time.
     """
     known = TaskRestore.FromString(restore)
-    if known.folder != filesystems.join(folder, f"{CHECKPOINT}{known.checkpoint_id}"):
+    if known.directory != filesystems.join(directory, f"{CHECKPOINT}{known.checkpoint_id}"):
         return StoredFiles(subtask)
     sections = (share.section for operator in known.operators for share in operator.shares)
     return StoredFiles(
@@ -73,23 +73,23 @@ def stored_files(subtask: int, restore: bytes, folder: str) -> StoredFiles:
     )
 
 
-def _pieces(folder: str, operator_id: str, shares: Iterable[SectionShare]) -> Iterator[Piece]:
+def _pieces(directory: str, operator_id: str, shares: Iterable[SectionShare]) -> Iterator[Piece]:
     opened: dict[str, BinaryIO] = {}
     with ExitStack() as stack:
         for share in shares:
             section = sections.from_message(share.section, operator_id)
             name = share.section.file
-            path = filesystems.join(folder, name or METADATA)
+            path = filesystems.join(directory, name or METADATA)
             try:
                 if not name:
                     pieces = read_pieces(io.BytesIO(share.section.inline), section)
                 else:
                     if name not in opened:
-                        opened[name] = stack.enter_context(_open(folder, path))
+                        opened[name] = stack.enter_context(_open(directory, path))
                         check_header(opened[name])
                     pieces = read_pieces(opened[name], section)
                 if section.state.content == DATABASE:
-                    files = RestoredFiles(folder, share.section.shared)
+                    files = RestoredFiles(directory, share.section.shared)
                     pieces = (piece._replace(files=files) for piece in pieces)
                 if section.state.distribution == "list":
                     pieces = _items(pieces, share.first_item, share.end_item)
@@ -101,11 +101,11 @@ def _pieces(folder: str, operator_id: str, shares: Iterable[SectionShare]) -> It
                 raise
 
 
-def _open(folder: str, path: str) -> BinaryIO:
+def _open(directory: str, path: str) -> BinaryIO:
     try:
         return files_of(path).open(path)
     except FlowyarnError:
-        check_files(folder, [path])
+        check_files(directory, [path])
         raise
 
 

@@ -1,7 +1,7 @@
 """What a task has taken for a checkpoint, on its way there.
 
 A piece at a time is pickled, on the task's thread, between its batches. What is small travels in
-the acknowledgement; else there is a file of the task's own in the checkpoint's folder.
+the acknowledgement; else there is a file of the task's own in the checkpoint's directory.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from flowyarn.errors import StateError
 from flowyarn_engine.checkpoint import sections
 from flowyarn_engine.checkpoint.metadata_pb2 import StateSection
-from flowyarn_engine.checkpoint.shared import TakenFiles, folder_beside
+from flowyarn_engine.checkpoint.shared import TakenFiles, directory_beside
 from flowyarn_engine.operators.sinks.operator import COMMITTABLES_STATE
 from flowyarn_engine.state.rocks.store import LinkedFiles
 from flowyarn_engine.state.snapshot import (
@@ -84,8 +84,8 @@ class StateWriter:
         assert isinstance(files, LinkedFiles) and self._take_files is not None, "an own database"
         taken = self._take_files(files.names)
         self._shared[operator_id, state] = taken.files.values()
-        folder = folder_beside(self._path.rpartition("/")[0])
-        self._uploads.append(SharedUpload(files, folder, taken.new, self._wake))
+        directory = directory_beside(self._path.rpartition("/")[0])
+        self._uploads.append(SharedUpload(files, directory, taken.new, self._wake))
 
     @property
     def ended(self) -> bool:
@@ -144,7 +144,7 @@ class StateWriter:
             raise StateError(
                 f"a task has more than {self._inline_bytes_max:,} bytes of state, "
                 "too much for checkpoints that the JobManager keeps",
-                hint="set execution.checkpointing.dir to a folder that all machines reach, "
+                hint="set execution.checkpointing.dir to a directory that all machines reach, "
                 "and execution.checkpointing.storage to filesystem if the program chose another",
             )
         self._file = StateFile(self._path, self._wake)

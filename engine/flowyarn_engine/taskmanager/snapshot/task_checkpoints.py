@@ -82,7 +82,7 @@ class TaskCheckpoints:
             return
         if self._task.gate is None:
             self._begin(barrier)
-            self._cut(barrier)
+            self._take_snapshot(barrier)
         else:
             self._task.chain.expects_barrier = True
 
@@ -113,20 +113,20 @@ class TaskCheckpoints:
                 case aligner.Unblock():
                     for channel in command.channels:
                         gate.unblock(channel)
-                case aligner.Cut():
+                case aligner.TakeSnapshot():
                     assert barrier is not None, "the last barrier makes the cut"
-                    self._cut(barrier)
+                    self._take_snapshot(barrier)
                 case aligner.Decline():
                     raise AssertionError("tasks with checkpoints stay until all have ended")
 
     # ----------------------------------------------------------------------------------- the cut
 
-    def _cut(self, barrier: Barrier) -> None:
+    def _take_snapshot(self, barrier: Barrier) -> None:
         self._cut_ms = self._clock.monotonic_ms()
         self._answer.statistics.alignment_ms = round(self._cut_ms - self._begun_ms)
-        self._task.begin_cut(barrier)
+        self._task.begin_snapshot(barrier)
 
-    def cut(self, barrier: Barrier) -> bool:
+    def snapshot(self, barrier: Barrier) -> bool:
         """Go on with the cut.
 
         Returns:
@@ -160,8 +160,8 @@ class TaskCheckpoints:
         self._snapshot = TaskSnapshot(
             operators={one: SubtaskMetadata(ended=ended, watermark=watermark) for one in taken}
         )
-        folder, name = self._settings.folder, f"{task.info.attempt_id}.state"
-        path = folder and filesystems.join(folder, f"chk-{barrier.checkpoint_id}", name)
+        directory, name = self._settings.directory, f"{task.info.attempt_id}.state"
+        path = directory and filesystems.join(directory, f"chk-{barrier.checkpoint_id}", name)
         limit = self._settings.inline_bytes_max
         take_files = partial(self._stored.take, barrier.checkpoint_id, barrier.base_id)
         self._writer = StateWriter(
@@ -246,7 +246,7 @@ class TaskCheckpoints:
         """A checkpoint is complete, or was given up."""
         if not completed:
             self._align(aligner.Aborted(checkpoint_id))
-            self._task.drop_cut(checkpoint_id)
+            self._task.abort_snapshot(checkpoint_id)
             self._pass(checkpoint_id)
             if self._answer.checkpoint_id <= checkpoint_id:
                 self._drop()

@@ -20,7 +20,7 @@ TURN_MS_MAX: Final = 2.0
 PAUSE_MS: Final = 1_000.0
 
 
-class WritingTime:
+class WriteBudget:
     """Counts what a thread may spend: a share of the time since it last wrote."""
 
     def __init__(self) -> None:

@@ -63,14 +63,14 @@ def _forget_parent() -> None:
 os.register_at_fork(after_in_child=_forget_parent)
 
 
-class Moment(NamedTuple):
+class Stopwatch(NamedTuple):
     """A point in a thread's life, from which the time of a call is measured."""
 
     wall_s: float
     delayed_s: float
 
     @classmethod
-    def now(cls) -> Moment:
+    def now(cls) -> Stopwatch:
         """This thread, now."""
         # Reading a file lets other Python threads run, perhaps for 5 ms: that is no part of a call.
         delayed_s = _schedule.delayed_s()
@@ -90,7 +90,7 @@ class BatchSize:
     """Adapts the number of rows to the measured time of a record.
 
     Args:
-        rows_max: the most rows as Python objects (task.sub-batch.rows).
+        rows_max: the most rows as Python objects (task.batch.max-rows).
         target_s: what one call may take, in seconds.
     """
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Final
 
-from flowyarn_engine.taskmanager.task.batch_size import Moment
+from flowyarn_engine.taskmanager.task.batch_size import Stopwatch
 from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
 
 #: One slice in this many is measured, which takes four system calls. The number is prime, so that
@@ -13,7 +13,7 @@ from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
 SLICES: Final = 7
 
 
-class WorkSplit:
+class BusyTime:
     """Seconds of the measured slices so far; only their proportions have a meaning.
 
     Connectors count as functions: they run inside the guard, too. Time for which other processes
@@ -37,13 +37,13 @@ class WorkSplit:
         self._slices = 0
         #: For a slice that is measured: its start, the thread's processor time and the guard's
         #: time then.
-        self._began: tuple[Moment, float, float] | None = None
+        self._began: tuple[Stopwatch, float, float] | None = None
 
     def resumed(self) -> None:
         """A slice begins."""
         self._slices += 1
         if self._slices % SLICES == 1:
-            self._began = Moment.now(), time.thread_time(), self._guard.inside_s
+            self._began = Stopwatch.now(), time.thread_time(), self._guard.inside_s
 
     def paused(self) -> None:
         """A slice ends."""

@@ -15,7 +15,7 @@ from flowyarn.errors import InputError
 from flowyarn.system.clock import Clock
 from flowyarn_engine.operators.operator import Mailbox, Operator, TaskInfo
 from flowyarn_engine.rpc import control_pb2 as pb
-from flowyarn_engine.taskmanager.failures.dead_letter import PutAside
+from flowyarn_engine.taskmanager.failures.dead_letter import DeadLetterReporter
 from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
 from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox
 
@@ -56,8 +56,8 @@ class SlotServices:
         cached_files: name -> local path, of `env.register_cached_file`.
         send_event: (operator id, task, payload): an event to a coordinator.
         register_timer: (task's attempt id, operator id, when in ms).
-        work_dir: the slot's own folder, removed when it ends; "" where it has none.
-        job_dir: a folder that all slots of the job have here; "" where there is one slot.
+        work_dir: the slot's own directory, removed when it ends; "" where it has none.
+        job_dir: a directory that all slots of the job have here; "" where there is one slot.
         send: sends a message to the JobManager.
     """
 
@@ -81,7 +81,7 @@ class SlotServices:
         self.register_timer = register_timer
         self.work_dir = work_dir
         self.send = send
-        self.put_aside_max = Configuration(configuration).get(options.FAILED_RECORDS)
+        self.dead_letter_max = Configuration(configuration).get(options.FAILED_RECORDS)
         self._job_dir = job_dir
         self._has_warned = False
 
@@ -124,7 +124,7 @@ class TaskOperatorContext:
         self.work_dir = services.work_dir
         self._services = services
         self._guard = guard
-        self._put_aside = PutAside(self, services.put_aside_max, services.send)
+        self._dead_letters = DeadLetterReporter(self, services.dead_letter_max, services.send)
 
     def user_code(self) -> AbstractContextManager[None]:
         """See OperatorContext."""
@@ -138,13 +138,13 @@ class TaskOperatorContext:
         """See OperatorContext."""
         self._services.send_event(self.operator_id, self.task, payload)
 
-    def put_aside(self, operator: Operator[Any], checkpoint_id: int, error: Exception) -> bool:
+    def dead_letter(self, operator: Operator[Any], checkpoint_id: int, error: Exception) -> bool:
         """See OperatorContext."""
-        return self._put_aside.add(operator, checkpoint_id, error)
+        return self._dead_letters.add(operator, checkpoint_id, error)
 
     def flush_dead_letters(self) -> None:
         """See OperatorContext."""
-        self._put_aside.flush()
+        self._dead_letters.flush()
 
     def warn(self, text: str) -> None:
         """See OperatorContext."""

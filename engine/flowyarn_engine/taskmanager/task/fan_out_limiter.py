@@ -15,7 +15,7 @@ from flowyarn_engine.network.elements import ResultPartition
 _NEWEST: Final = 0.25
 
 
-class Outflow:
+class FanOutLimiter:
     """Learns how many records come of a row, and so how many rows the outputs have room for.
 
     Args:

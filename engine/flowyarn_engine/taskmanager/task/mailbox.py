@@ -13,7 +13,7 @@ from collections.abc import Callable
 from flowyarn_engine.network.io_loop import IoLoop
 
 
-class Bell:
+class Waker:
     """Where a thread waits that does not run the I/O loop."""
 
     def __init__(self) -> None:
@@ -35,7 +35,7 @@ class SlotMailbox:
         io: where the thread waits: the slot's I/O loop, if it is the main one.
     """
 
-    def __init__(self, io: IoLoop | Bell) -> None:
+    def __init__(self, io: IoLoop | Waker) -> None:
         self._io = io
         self._actions: deque[Callable[[], None]] = deque()
         #: Wakes the thread because a channel has data or credit; may be called from any thread.

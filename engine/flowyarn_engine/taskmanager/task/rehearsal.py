@@ -20,7 +20,12 @@ from flowyarn.io.filesystems import create_anew, join, write_all
 from flowyarn.records.batch import MAX_WATERMARK
 from flowyarn.system.read_only import blocked_effects, enter_read_only_mode
 from flowyarn_engine.graph.job_graph_pb2 import JobVertex
-from flowyarn_engine.graph.rehearsal import NOTES_SUFFIX, REHEARSAL_VARIABLE, Notes, Rehearsed
+from flowyarn_engine.graph.rehearsal import (
+    NOTES_SUFFIX,
+    REHEARSAL_VARIABLE,
+    RehearsalConfig,
+    RehearsalReport,
+)
 from flowyarn_engine.operators.chain import Chain, ContextFactory, PartitionBinding
 from flowyarn_engine.operators.functions.function_operator import FunctionOperator
 from flowyarn_engine.operators.operator import CheckpointRequest, Operator, TaskInfo
@@ -42,9 +47,11 @@ _process = cache(_Process)
 
 
 def prepare_process(settings: str) -> None:
-    """Enter read-only mode before any user code is loaded. `settings` is a `Rehearsed` as JSON."""
+    """Enter read-only mode before any user code is loaded. `settings` is a `RehearsalConfig` as
+    JSON.
+    """
     os.environ[REHEARSAL_VARIABLE] = "1"
-    enter_read_only_mode(msgspec.json.decode(settings, type=Rehearsed).allowed)
+    enter_read_only_mode(msgspec.json.decode(settings, type=RehearsalConfig).allowed)
 
 
 class RehearsedContext(TaskOperatorContext):
@@ -60,19 +67,19 @@ class RehearsedContext(TaskOperatorContext):
         super().__init__(*arguments)
         self.errors: Counter[str] = Counter()
 
-    def put_aside(self, operator: Operator[Any], checkpoint_id: int, error: Exception) -> bool:
+    def dead_letter(self, operator: Operator[Any], checkpoint_id: int, error: Exception) -> bool:
         """See OperatorContext."""
-        if self.errors.total() >= self._services.put_aside_max:
+        if self.errors.total() >= self._services.dead_letter_max:
             return False
         self.errors[f"{type(error).__name__} in {self.operator_name}"] += 1
         return True
 
 
 class RehearsedChain(Chain):
-    """A chain that leaves `Notes` when it is closed.
+    """A chain that leaves `RehearsalReport` when it is closed.
 
     Args:
-        said: a `Rehearsed`, as JSON.
+        said: a `RehearsalConfig`, as JSON.
         task: which subtask it is.
         vertex, load_blob, make_context, partitions: see Chain. Contexts are RehearsedContexts.
     """
@@ -86,9 +93,9 @@ class RehearsedChain(Chain):
         make_context: ContextFactory,
         partitions: Sequence[PartitionBinding],
     ) -> None:
-        rehearsed = msgspec.json.decode(said, type=Rehearsed)
+        rehearsed = msgspec.json.decode(said, type=RehearsalConfig)
         self._process = _process()
-        self._path = join(rehearsed.folder, f"{vertex.id}-{task.subtask_index}{NOTES_SUFFIX}")
+        self._path = join(rehearsed.directory, f"{vertex.id}-{task.subtask_index}{NOTES_SUFFIX}")
         self._state_bytes: int | None = None
         super().__init__(vertex, load_blob, make_context, partitions)
 
@@ -124,7 +131,7 @@ class RehearsedChain(Chain):
         for operator in self.operators.values():
             assert isinstance(operator.context, RehearsedContext), "the factory makes both"
             errors += operator.context.errors
-        notes = Notes(
+        notes = RehearsalReport(
             process=f"{socket.gethostname()}:{os.getpid()}",
             cpu_s=time.process_time() - self._process.ignored_s,
             memory_bytes=resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024,

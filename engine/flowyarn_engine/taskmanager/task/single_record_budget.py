@@ -35,7 +35,7 @@ LATE_S: Final = 0.1
 SLOW_SHARE: Final = ALONE_S / SLOW_S
 
 
-class Caution:
+class SingleRecordBudget:
     """The credit of one task.
 
     Args:
@@ -50,7 +50,7 @@ class Caution:
         self._most_s = most_s
 
     @classmethod
-    def about(cls, operators: Iterable[Operator[Any]], batch: bool) -> Caution:
+    def for_task(cls, operators: Iterable[Operator[Any]], batch: bool) -> SingleRecordBudget:
         """That of a task with these operators.
 
         Args:
@@ -62,16 +62,16 @@ class Caution:
         return cls(FIRST_S, CREDIT_S_MAX)
 
     @property
-    def singly(self) -> bool:
+    def has_budget(self) -> bool:
         """Whether the next record is to come alone."""
         return self._credit_s > 0
 
-    def rested(self, seconds: float) -> None:
+    def on_idle(self, seconds: float) -> None:
         """The task's thread had nothing to do for so long."""
         if seconds >= PAUSE_S:
             self._credit_s = min(self._credit_s + PAUSE_SHARE * seconds, self._most_s)
 
-    def measured(self, rows: int, seconds: float) -> None:
+    def on_call(self, rows: int, seconds: float) -> None:
         """A call with that many rows took that long."""
         if seconds >= rows * SLOW_S or seconds >= LATE_S:
             self._credit_s = min(self._credit_s + SLOW_SHARE * seconds, self._most_s)

@@ -37,11 +37,11 @@ from flowyarn_engine.operators.chain import Chain
 from flowyarn_engine.operators.operator import PollStatus, TaskInfo
 from flowyarn_engine.taskmanager.failures.dead_letter_replay import call_again
 from flowyarn_engine.taskmanager.snapshot.state_reader import read_state
-from flowyarn_engine.taskmanager.task.batch_size import BatchSize, Moment
-from flowyarn_engine.taskmanager.task.busy_time import WorkSplit
+from flowyarn_engine.taskmanager.task.batch_size import BatchSize, Stopwatch
+from flowyarn_engine.taskmanager.task.busy_time import BusyTime
 from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
-from flowyarn_engine.taskmanager.task.fan_out_limiter import Outflow
-from flowyarn_engine.taskmanager.task.single_record_budget import Caution
+from flowyarn_engine.taskmanager.task.fan_out_limiter import FanOutLimiter
+from flowyarn_engine.taskmanager.task.single_record_budget import SingleRecordBudget
 from flowyarn_engine.taskmanager.task.task_times import Outcome as Outcome
 from flowyarn_engine.taskmanager.task.task_times import TaskTimes
 from flowyarn_engine.taskmanager.task.watermark_valve import Progress, TwoInputValve, WatermarkValve
@@ -58,7 +58,7 @@ class BarrierHandler(Protocol):
         """All data was processed."""
         ...
 
-    def cut(self, barrier: Barrier) -> bool:
+    def snapshot(self, barrier: Barrier) -> bool:
         """Go on with a cut that has begun; False: the chain has to be resumed first."""
         ...
 
@@ -93,7 +93,7 @@ class Task:
         clock: Clock,
         size: BatchSize | None = None,
         restore: TaskRestore | None = None,
-        caution: Caution | None = None,
+        caution: SingleRecordBudget | None = None,
     ) -> None:
         self.info = info
         self.chain = chain
@@ -101,7 +101,7 @@ class Task:
         self.partitions = tuple(partitions)
         self.guard = guard
         self.times = TaskTimes()
-        self.work = WorkSplit(guard)
+        self.work = BusyTime(guard)
         self.barriers: BarrierHandler | None = None
         self.data_ended = False
         self.restored_ended = restore is not None and restore.ended
@@ -118,9 +118,9 @@ class Task:
         #: The size of the pieces that operators within the chain get where columns become rows.
         self._pieces = self._size.anew()
         chain.piece_rows = self._pieces.rows(False)
-        self._caution = caution or Caution()
-        chain.singly = self.cautious
-        self._outflow = Outflow(self.partitions)
+        self._caution = caution or SingleRecordBudget()
+        chain.single_record_mode = self.single_record_mode
+        self._outflow = FanOutLimiter(self.partitions)
         self._ending = False
         self._finishing = False
         #: Batches that are being processed in pieces: (batch, next row, channel). There is at most
@@ -138,9 +138,9 @@ class Task:
         self.operator_ids = frozenset(chain.operators)
 
     @property
-    def cautious(self) -> bool:
+    def single_record_mode(self) -> bool:
         """Whether the next call may take long, so that nothing is to wait for it."""
-        return self._caution.singly
+        return self._caution.has_budget
 
     @property
     def watermark(self) -> int:
@@ -182,10 +182,10 @@ class Task:
         self.times.resumed(started)
         self.work.resumed()
         monotonic_ms = self._clock.monotonic_ms
-        given = self._given() if self.cautious else 0
+        given = self._given() if self.single_record_mode else 0
         outcome = self._do()
         while outcome is Outcome.MORE and monotonic_ms() < deadline_ms:
-            if self.cautious and self._given() > given:
+            if self.single_record_mode and self._given() > given:
                 break  # others are to have that before the next call
             outcome = self._do()
         self.work.paused()
@@ -194,8 +194,8 @@ class Task:
 
     def rested(self, seconds: float) -> None:
         """The task had nothing to do for so long, and its thread neither."""
-        self._caution.rested(seconds)
-        self.chain.singly = self.cautious
+        self._caution.on_idle(seconds)
+        self.chain.single_record_mode = self.single_record_mode
 
     def _given(self) -> int:
         """How many records have left for other tasks so far."""
@@ -248,12 +248,12 @@ class Task:
         return (
             self._two_inputs
             and not self._let_pass
-            and not any([batch.marks for batch, _, _ in self._pending])
+            and not any([batch.watermarks for batch, _, _ in self._pending])
         )
 
     def _resume(self) -> Outcome:
         before = self.chain.unfinished()
-        started = Moment.now()
+        started = Stopwatch.now()
         self.chain.resume()
         if self.chain.suspended and self.chain.unfinished() == before:
             # It waits for something that is not room: a result that will come by mail.
@@ -261,14 +261,14 @@ class Task:
         rows, elapsed_s = self.chain.piece_rows, started.elapsed_s()
         self._pieces.measured(rows, elapsed_s)
         self.chain.piece_rows = self._pieces.rows(False)
-        self._learn(1 if self.cautious else rows, elapsed_s)
+        self._learn(1 if self.single_record_mode else rows, elapsed_s)
         return Outcome.MORE
 
     def _poll_source(self) -> Outcome:
         chain = self.chain
-        rows = self._outflow.rows(1 if self.cautious else self._size.rows(False))
+        rows = self._outflow.rows(1 if self.single_record_mode else self._size.rows(False))
         before = chain.records_of_source
-        started = Moment.now()
+        started = Stopwatch.now()
         status = chain.poll(rows)
         emitted = chain.records_of_source - before
         if emitted:
@@ -287,15 +287,15 @@ class Task:
 
     def _take_batch(self, channel: int, batch: RecordBatch) -> None:
         assert self.gate is not None, "a batch comes from a gate"
-        if batch.marks:
+        if batch.watermarks:
             # Watermarks within a batch are those of its channel. The operators need the task's,
             # which is the least of all channels.
             marks = []
-            for offset, timestamp_ms in batch.marks:
+            for offset, timestamp_ms in batch.watermarks:
                 combined = self._valve.watermark(channel, timestamp_ms)
                 if combined is not None:
                     marks.append((offset, combined))
-            batch = batch.with_marks(tuple(marks))
+            batch = batch.with_watermarks(tuple(marks))
         self._pending.appendleft((batch, 0, channel))
         self._feed()
 
@@ -305,7 +305,7 @@ class Task:
         batch, start, channel = self._pending.popleft()
         input_index = self.gate.input_index[channel]
         columnar = batch.has_columns and not batch.has_rows
-        singly = self.cautious and not columnar
+        singly = self.single_record_mode and not columnar
         rows = self._outflow.rows(1 if singly else self._size.rows(columnar))
         length = len(batch)
         if start == 0 and rows >= length:
@@ -321,9 +321,9 @@ class Task:
             self.gate.block(channel)
         elif self._two_inputs and start > 0 and end == length:
             self.gate.unblock(channel)
-        started = Moment.now()
-        if piece.marks and self._two_inputs:
-            for part in piece.at_marks():
+        started = Stopwatch.now()
+        if piece.watermarks and self._two_inputs:
+            for part in piece.split_at_watermarks():
                 if isinstance(part, int):
                     self.chain.process_watermark(part)
                 else:
@@ -340,8 +340,8 @@ class Task:
 
     def _learn(self, rows: int, elapsed_s: float) -> None:
         """The chain took that long for so many records."""
-        self._caution.measured(rows, elapsed_s)
-        self.chain.singly = self.cautious
+        self._caution.on_call(rows, elapsed_s)
+        self.chain.single_record_mode = self.single_record_mode
 
     def _take_control(self, channel: int, element: object) -> None:
         if isinstance(element, Watermark):
@@ -378,14 +378,14 @@ class Task:
 
     # ----------------------------------------------------------------------------------- cut
 
-    def begin_cut(self, barrier: Barrier) -> None:
+    def begin_snapshot(self, barrier: Barrier) -> None:
         """Process nothing more before the state is taken and the barrier has left."""
         self._barrier = barrier
         # What operators emit while they finish is in no state, so no cut may come in between.
         if not self._finishing:
-            self._do = self._cut
+            self._do = self._take_snapshot
 
-    def drop_cut(self, checkpoint_id: int) -> None:
+    def abort_snapshot(self, checkpoint_id: int) -> None:
         """That checkpoint was given up: go on, if a cut for it has begun or was made."""
         if self._barrier is not None and self._barrier.checkpoint_id <= checkpoint_id:
             self._go_on()
@@ -393,10 +393,10 @@ class Task:
             self._held_by = None
             self._go_on()
 
-    def _cut(self) -> Outcome:
+    def _take_snapshot(self) -> Outcome:
         barrier = self._barrier
         assert self.barriers is not None and barrier is not None, "a cut has begun"
-        if not self.barriers.cut(barrier):
+        if not self.barriers.snapshot(barrier):
             return self._resume()
         self._go_on()
         if barrier.stop and not self.data_ended:
@@ -444,7 +444,7 @@ class Task:
             partition.broadcast(EndOfData())
         self.data_ended = True
         self._finishing = False
-        self._do = self._stay if self._barrier is None else self._cut
+        self._do = self._stay if self._barrier is None else self._take_snapshot
         self.barriers.on_data_ended()
         return Outcome.MORE
 

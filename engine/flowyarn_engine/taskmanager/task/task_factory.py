@@ -23,7 +23,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.task.batch_size import BatchSize
 from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
 from flowyarn_engine.taskmanager.task.context import SlotServices, TaskMailbox, TaskOperatorContext
-from flowyarn_engine.taskmanager.task.single_record_budget import Caution
+from flowyarn_engine.taskmanager.task.single_record_budget import SingleRecordBudget
 from flowyarn_engine.taskmanager.task.task import Task
 
 if TYPE_CHECKING:
@@ -91,8 +91,8 @@ class TaskFactory:
         channels: the slot's data plane.
         cached_files: name -> local path.
         clock: the time.
-        work_dir: the slot's own folder; "" where it has none.
-        job_dir: a folder that all slots of the job have here; "" where there is one slot.
+        work_dir: the slot's own directory; "" where it has none.
+        job_dir: a directory that all slots of the job have here; "" where there is one slot.
     """
 
     metrics_interval_ms = METRICS_INTERVAL_MS
@@ -119,7 +119,7 @@ class TaskFactory:
         options_of_job = Configuration(self.configuration)
         self.time_slice_ms = options_of_job.get(options.TIME_SLICE).to_seconds() * 1000
         self.keeps_failed_calls = options_of_job.get(options.KEEP_FAILED_CALLS)
-        self._rows_max = options_of_job.get(options.SUB_BATCH_ROWS)
+        self._rows_max = options_of_job.get(options.BATCH_MAX_ROWS)
         self.cached_files = cached_files
         self._load_blob = load_blob
         self.channels = channels
@@ -169,7 +169,7 @@ class TaskFactory:
             gate.on_available(wake)
         size = BatchSize(self._rows_max, self.time_slice_ms / 2000)
         restore = TaskRestore.FromString(deployment.restore) if deployment.restore else None
-        caution = Caution.about(chain.operators.values(), self.batch)
+        caution = SingleRecordBudget.for_task(chain.operators.values(), self.batch)
         return Task(info, chain, gate, partitions, guard, self._clock, size, restore, caution)
 
     def _specs(self, edges: Mapping[int, JobEdge]) -> dict[int, PartitionerSpec]:

@@ -25,7 +25,7 @@ from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.taskmanager.failures.error_report import failure_of
 from flowyarn_engine.taskmanager.snapshot.state_reader import stored_files
 from flowyarn_engine.taskmanager.snapshot.task_checkpoints import TaskCheckpoints
-from flowyarn_engine.taskmanager.snapshot.write_budget import WritingTime
+from flowyarn_engine.taskmanager.snapshot.write_budget import WriteBudget
 from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard, ThreadGuard
 from flowyarn_engine.taskmanager.task.context import SlotServices, TaskMailbox
 from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox
@@ -119,7 +119,7 @@ class TaskLoop:
         self._timers = TimerQueue()
         self._turn_ms = min(TURN_MS_MAX, factory.time_slice_ms)
         self._takes_checkpoints = False
-        self._writing_time = WritingTime()
+        self._writing_time = WriteBudget()
         self._stopping = False
         self._metrics_due_ms = clock.monotonic_ms() + factory.metrics_interval_ms
         self.services = SlotServices(
@@ -223,9 +223,9 @@ class TaskLoop:
             while entry.waiting and task.quiescent():
                 entry.waiting.pop(0)()
             started_ms = self._clock.monotonic_ms()
-            if task.cautious and started_ms < entry.after_ms and self._others_take(entry):
+            if task.single_record_mode and started_ms < entry.after_ms and self._others_take(entry):
                 return True
-            away_ms = inf if task.cautious else entry.slice_ms
+            away_ms = inf if task.single_record_mode else entry.slice_ms
             if away_ms > WAITS_MS:
                 for other in self._running:
                     assert other.task is not None, "a running entry has a task"
@@ -235,7 +235,7 @@ class TaskLoop:
             entry.slice_ms = now_ms - started_ms
             # The next slice may take as long, with a function that sleeps: what falls due meanwhile
             # leaves now, and the tasks behind this one get it in the same turn.
-            if task.cautious:
+            if task.single_record_mode:
                 entry.after_ms = now_ms + TAKEN_MS_MAX
                 task.flush_ahead(inf)
             else:
@@ -397,7 +397,7 @@ class TaskLoop:
                     self._send,
                     self._mailbox.wake,
                     stored_files(
-                        info.subtask_index, deployment.restore, deployment.checkpointing.folder
+                        info.subtask_index, deployment.restore, deployment.checkpointing.directory
                     ),
                 )
             entries.append(entry)

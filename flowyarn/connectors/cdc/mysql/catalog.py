@@ -72,7 +72,7 @@ class Column(NamedTuple):
         )
 
 
-class Place(NamedTuple):
+class BinlogOffset(NamedTuple):
     """A place in a server's log, by which transactions are compared.
 
     Attributes:

@@ -36,7 +36,7 @@ _CHECKSUM_BYTES: Final = 4
 _ANSWER_MAX_S: Final = 60.0
 
 
-class ServerSaid(Exception):
+class BinlogServerError(Exception):
     """The server ended a stream with an error.
 
     Attributes:
@@ -91,7 +91,7 @@ class BinlogStream:
         """The next event, without its checksum; None if there is none yet.
 
         Raises:
-            ServerSaid: it ends the stream, and why.
+            BinlogServerError: it ends the stream, and why.
         """
         while True:
             data, at = self._data, self._at
@@ -118,7 +118,7 @@ class BinlogStream:
                 return data[begin + 1 : end - _CHECKSUM_BYTES]
             return data[begin + 1 : end - self._checksum_bytes]
         if first == _ERROR:
-            raise ServerSaid(data[begin:end])
+            raise BinlogServerError(data[begin:end])
         self.has_ended = True
         return None
 
@@ -166,7 +166,7 @@ def query_columns(
     middle; then the connection cannot be used for more.
 
     Raises:
-        ServerSaid: the query failed.
+        BinlogServerError: the query failed.
     """
     connection._execute_command(_COM_QUERY, sql.encode("utf-8", "surrogateescape"))
     read = connection._rfile.read
@@ -184,7 +184,7 @@ def query_columns(
             whole += data
         data = whole + data if whole else data
         if data[0] == _ERROR and data[3:4] == b"#":
-            raise ServerSaid(data)
+            raise BinlogServerError(data)
         return data
 
     width = packet()[0]

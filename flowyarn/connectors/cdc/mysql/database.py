@@ -12,13 +12,13 @@ from flowyarn.connectors.cdc.database import (
     CopiedRows,
     Database,
     Key,
-    Mark,
+    SnapshotMarker,
     Start,
     Startup,
     StartupMode,
     Table,
 )
-from flowyarn.connectors.cdc.mysql.catalog import Catalog, Place, quoted
+from flowyarn.connectors.cdc.mysql.catalog import BinlogOffset, Catalog, quoted
 from flowyarn.connectors.cdc.mysql.log import MySqlLog
 from flowyarn.connectors.cdc.mysql.order import between
 from flowyarn.connectors.cdc.mysql.preparation import Preparation
@@ -108,14 +108,14 @@ class MySqlDatabase(Database):
     def open_log(self, tables: Sequence[Table], position: Position) -> MySqlLog:
         return MySqlLog(self.server, tables, position, self.ignores_truncate)
 
-    def has_seen(self, mark: Mark, commit: Commit) -> bool:
+    def has_seen(self, mark: SnapshotMarker, commit: Commit) -> bool:
         return _is_before(commit.order, mark.seen)
 
-    def is_behind(self, mark: Mark, position: Position) -> bool:
+    def is_behind(self, mark: SnapshotMarker, position: Position) -> bool:
         return bool(position.file) and not _is_before(position.place, mark.seen)
 
 
-def _is_before(place: Place, mark: Place) -> bool:
+def _is_before(place: BinlogOffset, mark: BinlogOffset) -> bool:
     if place[0] != mark[0]:
         raise InputLostError(
             "the server was replaced by another one while its tables were copied",

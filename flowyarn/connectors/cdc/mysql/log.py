@@ -9,7 +9,7 @@ from typing import Final
 
 from flowyarn.connectors.cdc.database import BLOCK_CHANGES, Change, Key, Log, LogBlock, Table
 from flowyarn.connectors.cdc.mysql.catalog import Catalog
-from flowyarn.connectors.cdc.mysql.connection import BinlogStream, ServerSaid
+from flowyarn.connectors.cdc.mysql.connection import BinlogServerError, BinlogStream
 from flowyarn.connectors.cdc.mysql.gtids import MariaDbGtids
 from flowyarn.connectors.cdc.mysql.open_binlog import HEARTBEAT_S, open_stream
 from flowyarn.connectors.cdc.mysql.order import Order
@@ -89,7 +89,7 @@ class MySqlLog(Log):
                         break
                 elif changes or not self._hear(stream):
                     break
-        except ServerSaid as said:
+        except BinlogServerError as said:
             raise self._refused(said) from said
         except OSError as error:
             raise InputError(f"the {self._server.address} is gone: {error}") from error
@@ -117,7 +117,7 @@ class MySqlLog(Log):
         self._idle_s = now_s
         return True
 
-    def _refused(self, said: ServerSaid) -> Exception:
+    def _refused(self, said: BinlogServerError) -> Exception:
         if said.number != _CANNOT_SEND or "same server" in str(said):
             return InputError(
                 f"the {self._server.address} ended its log: {said}",

@@ -12,9 +12,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Literal
 
-from flowyarn.connectors.cdc.mysql.connection import ServerSaid
+from flowyarn.connectors.cdc.mysql.connection import BinlogServerError
 from flowyarn.errors import ConfigurationError, FlowyarnError, InputError
-from flowyarn.io.retry import OutageLog, growing_pauses, sleep
+from flowyarn.io.retry import OutageLog, exponential_backoff, sleep
 
 if TYPE_CHECKING:
     from pymysql.connections import Connection
@@ -41,7 +41,7 @@ class Server:
 
     Attributes:
         timeout_s: for one try to connect.
-        patience_s: how long the server may be away before the job fails.
+        retry_timeout_s: how long the server may be away before the job fails.
         replica_ids: the first and last number by which it may know who reads its log: each reader
             needs another one; None: any above a million.
     """
@@ -51,7 +51,7 @@ class Server:
     user: str
     password: str = field(repr=False)
     timeout_s: int = 30
-    patience_s: float = 60.0
+    retry_timeout_s: float = 60.0
     tls: Tls = "preferred"
     replica_ids: tuple[int, int] | None = None
 
@@ -73,8 +73,10 @@ class Server:
         """
         import pymysql
 
-        outage, pauses = OutageLog(logger), growing_pauses(self.patience_s)
-        end = time.monotonic() + self.patience_s  # the limit holds for attempts and pauses together
+        outage, pauses = OutageLog(logger), exponential_backoff(self.retry_timeout_s)
+        end = (
+            time.monotonic() + self.retry_timeout_s
+        )  # the limit holds for attempts and pauses together
         while True:
             try:
                 return self._connected()
@@ -139,12 +141,14 @@ class Server:
 
         try:
             yield
-        except (pymysql.Error, ServerSaid, OSError) as error:
+        except (pymysql.Error, BinlogServerError, OSError) as error:
             raise self._error(error) from error
 
     def _error(self, error: Exception) -> FlowyarnError:
         message = f"the {self.address} cannot be read: {_reason(error)}"
-        number = error.number if isinstance(error, ServerSaid) else next(iter(error.args), None)
+        number = (
+            error.number if isinstance(error, BinlogServerError) else next(iter(error.args), None)
+        )
         if number not in _LASTING:
             return InputError(message)
         return ConfigurationError(

@@ -4,7 +4,7 @@ MariaDB tells the place in the log that a snapshot has. MySQL does not, and a tr
 log before it can be seen: for microseconds, or for seconds, if a replica that it waits for is late.
 So there the transactions are read that are between two places: one before which all could be seen
 when the snapshot was made, and the log's end just afterwards. What they changed is compared with
-the snapshot (`Mark.corrections`), and all of them count as seen.
+the snapshot (`SnapshotMarker.corrections`), and all of them count as seen.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from collections.abc import Sequence
 from functools import cache
 from typing import Final, NamedTuple
 
-from flowyarn.connectors.cdc.database import Change, Key, Mark, Table, Values
-from flowyarn.connectors.cdc.mysql.catalog import Catalog, Place, file_number, quoted
+from flowyarn.connectors.cdc.database import Change, Key, SnapshotMarker, Table, Values
+from flowyarn.connectors.cdc.mysql.catalog import BinlogOffset, Catalog, file_number, quoted
 from flowyarn.connectors.cdc.mysql.gtids import GtidSet
 from flowyarn.connectors.cdc.mysql.open_binlog import open_stream
 from flowyarn.connectors.cdc.mysql.order import Order
@@ -38,7 +38,7 @@ class _Note(NamedTuple):
     position: Position
 
 
-class KnownPlaces:
+class BinlogOffsetCache:
     """Remembers places in a server's log, for chunks to come: they spare a search.
 
     Without GTIDs a place must have been noted some time ago, so that all before it can be seen.
@@ -72,7 +72,7 @@ class KnownPlaces:
 
 
 #: Server -> the places that this process knows.
-known_places = cache(lambda server: KnownPlaces())
+known_places = cache(lambda server: BinlogOffsetCache())
 
 
 def _waits_for_replicas_s(catalog: Catalog) -> float:
@@ -108,7 +108,7 @@ def _read_until(
     tables: Sequence[Table],
 ) -> tuple[list[Change], Position]:
     """What the log has between two places, and the second one with its GTIDs."""
-    place = Place(catalog.server_id, file_number(end[0]), end[1])
+    place = BinlogOffset(catalog.server_id, file_number(end[0]), end[1])
     changes: list[Change] = []
     if begin.file and begin.place >= place:
         return changes, begin
@@ -140,13 +140,13 @@ def open_snapshot(
     table: Table,
     low: Key | None,
     high: Key | None,
-) -> Mark:
+) -> SnapshotMarker:
     """Begin a transaction that reads one snapshot of a range of keys; what it has seen."""
     connection = catalog.connection
     query(connection, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
     if catalog.is_mariadb:
         file, offset = _begin_exact(catalog)
-        return Mark(Place(catalog.server_id, file_number(file), offset))
+        return SnapshotMarker(BinlogOffset(catalog.server_id, file_number(file), offset))
     places = known_places(server)
     begin = places.visible(catalog)
     query(connection, "START TRANSACTION WITH CONSISTENT SNAPSHOT")
@@ -160,7 +160,7 @@ def open_snapshot(
         if change.after is not None:
             latest[table.key_of(change.after)] = change.after
     corrections = _corrections(catalog, table, low, high, latest)
-    return Mark(position.place, tuple(corrections))
+    return SnapshotMarker(position.place, tuple(corrections))
 
 
 def _corrections(

@@ -114,7 +114,7 @@ class MySqlCdc(CdcTable):
                 options["username"],
                 options["password"],
                 timeout_s=max(1, round(timeout_s)),
-                patience_s=timeout_s * number(table, CONNECT_RETRIES, 3),
+                retry_timeout_s=timeout_s * number(table, CONNECT_RETRIES, 3),
                 tls=tls,  # type: ignore[arg-type]  # one of the choices
                 replica_ids=replica_ids(options.get(_SERVER_ID)),
             ),

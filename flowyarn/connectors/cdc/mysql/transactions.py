@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from flowyarn.connectors.cdc.database import Change, Commit, Table
 from flowyarn.connectors.cdc.mysql import binlog, binlog_tables
 from flowyarn.connectors.cdc.mysql.binlog_rows import RowReader, row_reader
-from flowyarn.connectors.cdc.mysql.catalog import Column, Place, file_number
+from flowyarn.connectors.cdc.mysql.catalog import BinlogOffset, Column, file_number
 from flowyarn.connectors.cdc.mysql.gtids import GtidSet, MariaDbGtids
 from flowyarn.errors import InputLostError
 
@@ -47,9 +47,9 @@ class Position(NamedTuple):
     told: int = 0
 
     @property
-    def place(self) -> Place:
+    def place(self) -> BinlogOffset:
         """To be compared."""
-        return Place(self.server, file_number(self.file), self.offset)
+        return BinlogOffset(self.server, file_number(self.file), self.offset)
 
     def __str__(self) -> str:
         return f"{self.file}:{self.offset}" if self.file else self.gtids
@@ -183,7 +183,9 @@ class TransactionReader:
         if self._gtid is not None:
             source["gtid"] = name.join(map(str, self._gtid))
         self._commit = Commit(
-            Place(self._server, file_number(self._file), offset), header.time_s * 1000, source
+            BinlogOffset(self._server, file_number(self._file), offset),
+            header.time_s * 1000,
+            source,
         )
         self._position = Position(self._server, self._file, offset, self._position.gtids)
         self._begins_by_gtids = False

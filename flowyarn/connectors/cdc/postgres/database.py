@@ -18,7 +18,7 @@ from flowyarn.connectors.cdc.database import (
     CopiedRows,
     Database,
     Key,
-    Mark,
+    SnapshotMarker,
     Start,
     Startup,
     StartupMode,
@@ -46,7 +46,7 @@ _PAGE_BYTES: Final = 8192
 _HEADER_MAX_BYTES: Final = 40
 
 
-class Seen(NamedTuple):
+class TransactionSnapshot(NamedTuple):
     """Which transactions a snapshot has seen.
 
     Attributes:
@@ -131,7 +131,7 @@ class PostgresDatabase(Database):
         where, values = _between(table, low, high)
         with self.server.session() as connection:
             connection.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
-            mark = Mark(_seen(connection))
+            mark = SnapshotMarker(_seen(connection))
             with connection.cursor("chunk") as cursor:
                 cursor.execute(
                     f"SELECT {columns} FROM ONLY {named(table)} WHERE {where} "
@@ -153,18 +153,18 @@ class PostgresDatabase(Database):
             self.released.set()
         self.slot.release(self.server, self.source_id if start is None else start.owner)
 
-    def has_seen(self, mark: Mark, commit: Commit) -> bool:
+    def has_seen(self, mark: SnapshotMarker, commit: Commit) -> bool:
         low, high, running, _ = mark.seen
         # The log has only the lower 32 bits of a transaction's number: the nearest one to the
         # snapshot is meant.
         xid = high + ((commit.order - high + 0x80000000) & 0xFFFFFFFF) - 0x80000000
         return bool(xid < low or (xid < high and xid not in running))
 
-    def is_behind(self, mark: Mark, position: Position) -> bool:
+    def is_behind(self, mark: SnapshotMarker, position: Position) -> bool:
         return bool(position.lsn >= mark.seen.lsn)
 
 
-def _seen(connection: Connection[Any]) -> Seen:
+def _seen(connection: Connection[Any]) -> TransactionSnapshot:
     """What the open transaction has seen."""
     row = connection.execute("SELECT txid_current_snapshot()::text").fetchone()
     assert row is not None
@@ -176,7 +176,9 @@ def _seen(connection: Connection[Any]) -> Seen:
     if lsn % _PAGE_BYTES <= _HEADER_MAX_BYTES:
         # The log of an idle server ends before the header of the next page.
         lsn -= lsn % _PAGE_BYTES
-    return Seen(int(low), int(high), frozenset(map(int, filter(None, running.split(",")))), lsn)
+    return TransactionSnapshot(
+        int(low), int(high), frozenset(map(int, filter(None, running.split(",")))), lsn
+    )
 
 
 def _chunk_rows(connection: Connection[Any], table: Table) -> int:

@@ -152,7 +152,7 @@ class PostgresLog(Log):
             return
         self._publication_s = now_s + _PUBLICATION_INTERVAL_S
         try:
-            with replace(self._server, patience_s=0).session() as connection:
+            with replace(self._server, retry_timeout_s=0).session() as connection:
                 found = published(connection, self._slot.publication)
                 gone = [one for one in self._tables.values() if not exists(connection, one)]
         except FlowyarnError as error:

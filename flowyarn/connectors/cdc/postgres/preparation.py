@@ -324,10 +324,10 @@ class Preparation:
     def _await_old_transactions(self, connection: Connection[Any]) -> None:
         """Wait until all transactions have ended that run now."""
         newest = _value(connection, "SELECT txid_snapshot_xmax(txid_current_snapshot())")
-        patient_until_s = time.monotonic() + _OPEN_TRANSACTION_S
+        retry_until_s = time.monotonic() + _OPEN_TRANSACTION_S
         outage = OutageLog(logger)
         while _value(connection, "SELECT txid_snapshot_xmin(txid_current_snapshot())") < newest:
-            if time.monotonic() > patient_until_s:
+            if time.monotonic() > retry_until_s:
                 outage.warn(
                     "waiting for transactions that began before this job to end; the server's "
                     "processes=%s",

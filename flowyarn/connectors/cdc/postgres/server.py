@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from flowyarn.connectors.postgres_errors import refusal_may_pass
 from flowyarn.errors import ConfigurationError, InputError
-from flowyarn.io.retry import OutageLog, growing_pauses, sleep
+from flowyarn.io.retry import OutageLog, exponential_backoff, sleep
 
 if TYPE_CHECKING:
     from psycopg import Connection
@@ -40,7 +40,7 @@ class Server:
 
     Attributes:
         timeout_s: for one try to connect.
-        patience_s: how long a server may be away before the job fails.
+        retry_timeout_s: how long a server may be away before the job fails.
         parameters: more of libpq's, `sslmode` say.
         application_name: The name of the connections in `pg_stat_activity`.
     """
@@ -51,7 +51,7 @@ class Server:
     password: str = field(repr=False)
     database: str
     timeout_s: int = 30
-    patience_s: float = 60.0
+    retry_timeout_s: float = 60.0
     parameters: Mapping[str, str] = field(default_factory=dict)
     application_name: str = "flowyarn"
 
@@ -86,8 +86,8 @@ class Server:
         """
         import psycopg
 
-        outage, pauses = OutageLog(logger), growing_pauses(self.patience_s)
-        end = time.monotonic() + self.patience_s  # a try takes time, too
+        outage, pauses = OutageLog(logger), exponential_backoff(self.retry_timeout_s)
+        end = time.monotonic() + self.retry_timeout_s  # a try takes time, too
         while True:
             try:
                 return psycopg.connect(self.conninfo, autocommit=True, context=ValueContext())

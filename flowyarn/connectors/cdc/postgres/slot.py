@@ -120,7 +120,9 @@ class Slot(NamedTuple):
     def release(self, server: Server, owner: str) -> None:
         """Drop the slot and its own publication if they belong to `owner`. Failures are logged."""
         try:
-            with replace(server, timeout_s=_RELEASE_MAX_S, patience_s=0).session() as connection:
+            with replace(
+                server, timeout_s=_RELEASE_MAX_S, retry_timeout_s=0
+            ).session() as connection:
                 self._release(connection, server.application_name, owner)
         except FlowyarnError as error:
             logger.warning(

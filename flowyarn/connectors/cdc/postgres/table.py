@@ -83,7 +83,7 @@ class PostgresCdc(CdcTable):
                 options["password"],
                 options["database-name"],
                 timeout_s=max(1, round(timeout_s)),
-                patience_s=timeout_s * number(table, CONNECT_RETRIES, 3),
+                retry_timeout_s=timeout_s * number(table, CONNECT_RETRIES, 3),
                 parameters={name: options[key] for key, name in _TLS.items() if key in options},
             ),
             Selection(

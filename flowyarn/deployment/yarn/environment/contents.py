@@ -16,11 +16,11 @@ from flowyarn.deployment.yarn.environment.elf import inheriting, read_dynamic, w
 from flowyarn.deployment.yarn.environment.installation import Installation
 from flowyarn.deployment.yarn.environment.shared_libraries import LibrarySearch
 
-#: The names of the unpacked archives' folders, which are side by side in a container.
+#: The names of the unpacked archives' directories, which are side by side in a container.
 ENVIRONMENT: Final = "env"
 SOURCES: Final = "sources"
 
-#: The folder in which the interpreter looks for shared libraries, relative to itself.
+#: The directory in which the interpreter looks for shared libraries, relative to itself.
 _LIBRARIES: Final = "$ORIGIN/../lib"
 
 #: The content of a .pth file that adds the sources to `sys.path`; they are beside the environment.
@@ -35,7 +35,7 @@ def environment_members(installation: Installation, cache: Path) -> list[Member]
 
     Args:
         installation: to be packed.
-        cache: a folder that keeps what had to be compiled.
+        cache: a directory that keeps what had to be compiled.
     """
     files = {name: Path(path) for name, path in installation.environment.items()}
     _, libraries = native_files(installation)
@@ -62,7 +62,7 @@ def native_files(installation: Installation) -> tuple[list[Path], dict[str, Path
     modules = [Path(path) for name, path in installation.environment.items() if _is_binary(name)]
     binaries = [installation.interpreter, *modules]
     search = LibrarySearch(installation.interpreter)
-    return binaries, search.closure(binaries, installation.site_folders)
+    return binaries, search.closure(binaries, installation.site_directories)
 
 
 def _standard_library(installation: Installation, files: Mapping[str, Path]) -> dict[str, Path]:
@@ -71,12 +71,12 @@ def _standard_library(installation: Installation, files: Mapping[str, Path]) -> 
     A node without Hadoop's native library starts a process for each file that it unpacks. What
     Python tells its own place by stays outside, and so do extension modules and packages.
     """
-    folder = f"{installation.stdlib}/"
-    below = {name.removeprefix(folder): path for name, path in files.items()}
+    directory = f"{installation.stdlib}/"
+    below = {name.removeprefix(directory): path for name, path in files.items()}
     return {
         name: path
         for name, path in below.items()
-        if folder + name in files
+        if directory + name in files
         and not name.startswith(("site-packages/", "lib-dynload/"))
         and name != "os.py"
         and not _is_binary(name)
@@ -121,7 +121,7 @@ def _interpreter(installation: Installation) -> Iterator[Member]:
     yield Member(f"bin/{name}", patched, executable=True)
     yield Member("bin/python3", link=name)
     yield Member("bin/python", link=name)
-    # Debian's Python looks for packages in a folder with this name.
+    # Debian's Python looks for packages in a directory with this name.
     yield Member(f"{installation.stdlib}/dist-packages", link="site-packages")
 
 

@@ -30,12 +30,12 @@ _FINDER: Final = re.compile(r"import (__editable___\w+_finder)\b")
 
 @dataclass
 class Distributions:
-    """What the site folders hold, beyond plain files.
+    """What the site directories hold, beyond plain files.
 
     Attributes:
         left_out: names of distributions that do not travel.
         left_out_files: their files, as paths.
-        editable_info: metadata folders of editable distributions, and of flowyarn.
+        editable_info: metadata directories of editable distributions, and of flowyarn.
     """
 
     left_out: list[str] = field(default_factory=list)
@@ -43,14 +43,14 @@ class Distributions:
     editable_info: list[str] = field(default_factory=list)
 
 
-def look_at_again(site_folders: Sequence[Path], cache: Path) -> Distributions:
-    """What `look_at` says, or said when the folders were last changed.
+def look_at_again(site_directories: Sequence[Path], cache: Path) -> Distributions:
+    """What `look_at` says, or said when the directories were last changed.
 
     Args:
-        site_folders: installing and removing packages changes their times.
-        cache: a folder that keeps it.
+        site_directories: installing and removing packages changes their times.
+        cache: a directory that keeps it.
     """
-    times = [[str(folder), folder.stat().st_mtime_ns] for folder in site_folders]
+    times = [[str(directory), directory.stat().st_mtime_ns] for directory in site_directories]
     note = cache / "distributions.json"
     try:
         kept = json.loads(note.read_text())
@@ -58,23 +58,23 @@ def look_at_again(site_folders: Sequence[Path], cache: Path) -> Distributions:
             return Distributions(**kept["found"])
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         pass
-    distributions = look_at(site_folders)
+    distributions = look_at(site_directories)
     partial = note.with_name(f"{note.name}.{os.getpid()}")
     partial.write_text(json.dumps({"times": times, "found": asdict(distributions)}))
     partial.rename(note)
     return distributions
 
 
-def look_at(site_folders: Sequence[Path]) -> Distributions:
-    """Sort out what is installed in some folders."""
+def look_at(site_directories: Sequence[Path]) -> Distributions:
+    """Sort out what is installed in some directories."""
     distributions = Distributions()
     installed: dict[str, metadata.PathDistribution] = {}
-    for one in metadata.distributions(path=[str(folder) for folder in site_folders]):
+    for one in metadata.distributions(path=[str(directory) for directory in site_directories]):
         if isinstance(one, metadata.PathDistribution):
             installed.setdefault(_normal(one.name), one)
     out = _left_out(installed)
     for name, one in installed.items():
-        info = _info_folder(one)
+        info = _info_directory(one)
         if name in out:
             distributions.left_out.append(name)
             base = info.parent
@@ -87,10 +87,10 @@ def look_at(site_folders: Sequence[Path]) -> Distributions:
 
 
 def editable_sources(pth: Path) -> tuple[dict[str, Path], list[str]]:
-    """Where a .pth file leads outside of its folder.
+    """Where a .pth file leads outside of its directory.
 
     Returns:
-        Import names (with dots) and the files or folders they stand for; and the lines that are
+        Import names (with dots) and the files or directories they stand for; and the lines that are
         code of another kind, to be kept.
     """
     sources: dict[str, Path] = {}
@@ -152,7 +152,7 @@ def _requirements(one: metadata.PathDistribution) -> Iterator[str]:
 
 def _requested(one: metadata.PathDistribution) -> bool:
     installer = (one.read_text("INSTALLER") or "").strip()
-    return installer not in _MARKING_INSTALLERS or (_info_folder(one) / "REQUESTED").exists()
+    return installer not in _MARKING_INSTALLERS or (_info_directory(one) / "REQUESTED").exists()
 
 
 def _is_editable(one: metadata.PathDistribution) -> bool:
@@ -160,9 +160,9 @@ def _is_editable(one: metadata.PathDistribution) -> bool:
     return text is not None and bool(json.loads(text).get("dir_info", {}).get("editable"))
 
 
-def _info_folder(one: metadata.PathDistribution) -> Path:
+def _info_directory(one: metadata.PathDistribution) -> Path:
     path = one._path  # there is no public attribute for the path
-    assert isinstance(path, Path), "a distribution in a folder has a path"
+    assert isinstance(path, Path), "a distribution in a directory has a path"
     return path
 
 
@@ -171,7 +171,7 @@ def _normal(name: str) -> str:
 
 
 def _finder_mapping(finder: Path) -> dict[str, Path]:
-    """What setuptools' import hook maps: import names to folders and modules."""
+    """What setuptools' import hook maps: import names to directories and modules."""
     for node in ast.parse(finder.read_text()).body:
         if (
             isinstance(node, ast.AnnAssign)
@@ -188,12 +188,14 @@ def _finder_mapping(finder: Path) -> dict[str, Path]:
     return {}
 
 
-def _importable_in(folder: Path) -> dict[str, Path]:
-    """Modules and packages right in a folder; what else a project's folder holds stays behind."""
+def _importable_in(directory: Path) -> dict[str, Path]:
+    """Modules and packages right in a directory; what else a project's directory holds stays
+    behind.
+    """
     importable: dict[str, Path] = {}
-    if not folder.is_dir():
+    if not directory.is_dir():
         return importable
-    for path in folder.iterdir():
+    for path in directory.iterdir():
         name = path.name.split(".")[0]
         if not name.isidentifier() or (path / "pyvenv.cfg").exists():
             continue

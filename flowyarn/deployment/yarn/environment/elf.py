@@ -38,7 +38,7 @@ class Dynamic:
 
     Attributes:
         needed: names of libraries.
-        rpath, runpath: folders to look in; `$ORIGIN` is the binary's own.
+        rpath, runpath: directories to look in; `$ORIGIN` is the binary's own.
     """
 
     needed: tuple[str, ...] = ()
@@ -157,10 +157,10 @@ def _dynamic(data: _Data) -> Dynamic | None:
                 values.append(bytes(data[start + value : end]).decode())
         return values
 
-    def folders(wanted: int) -> tuple[str, ...]:
+    def directories(wanted: int) -> tuple[str, ...]:
         return tuple(part for text in texts(wanted) for part in text.split(":") if part)
 
-    return Dynamic(tuple(texts(_DT_NEEDED)), folders(_DT_RPATH), folders(_DT_RUNPATH))
+    return Dynamic(tuple(texts(_DT_NEEDED)), directories(_DT_RPATH), directories(_DT_RUNPATH))
 
 
 def _segments(data: _Data) -> list[_Segment]:

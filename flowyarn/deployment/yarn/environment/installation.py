@@ -15,7 +15,7 @@ from typing import Final
 
 from flowyarn.deployment.yarn.environment.distributions import editable_sources, look_at_again
 
-#: Folders of the standard library that no job needs.
+#: Directories of the standard library that no job needs.
 _STDLIB_LEFT_OUT: Final = re.compile(
     r"test|tests|idlelib|ensurepip|tkinter|turtledemo|config-.*|site-packages|dist-packages"
 )
@@ -27,7 +27,7 @@ _TRIMMED: Final = (
     "cryptography", "google", "grpc", "numpy", "pandas", "pyarrow", "scipy", "setuptools",
     "sklearn",
 )  # fmt: skip
-_TRIMMED_FOLDERS: Final = re.compile("tests|include")
+_TRIMMED_DIRECTORIES: Final = re.compile("tests|include")
 _TRIMMED_SUFFIXES: Final = (".a", ".h", ".pxd", ".pxi", ".pyi", ".pyx")
 #: flowyarn's own packages, which are packed apart: they change more often than their requirements.
 _OWN: Final = ("flowyarn", "flowyarn_engine")
@@ -43,7 +43,7 @@ class Installation:
         environment: interpreter's library and installed packages.
         sources: flowyarn, and packages that are installed as editable.
         texts: generated files of the environment.
-        site_folders: the folders that packages come from.
+        site_directories: the directories that packages come from.
         left_out: names of distributions that do not travel.
     """
 
@@ -52,7 +52,7 @@ class Installation:
     environment: dict[str, str] = field(default_factory=dict)
     sources: dict[str, str] = field(default_factory=dict)
     texts: dict[str, str] = field(default_factory=dict)
-    site_folders: list[Path] = field(default_factory=list)
+    site_directories: list[Path] = field(default_factory=list)
     left_out: list[str] = field(default_factory=list)
 
     @property
@@ -70,21 +70,21 @@ def find_installation(cache: Path) -> Installation:
     """The installation that this process runs from, whoever has made it.
 
     Args:
-        cache: a folder that keeps what was found out about it.
+        cache: a directory that keeps what was found out about it.
     """
     version = f"python{sys.version_info.major}.{sys.version_info.minor}"
     # `sys.executable` may be the link of a virtual environment, or a script that starts the real
     # interpreter. This is the running binary.
     installation = Installation(Path("/proc/self/exe").resolve(), f"{sys.platlibdir}/{version}")
     _add_stdlib(installation, sysconfig.get_path("stdlib"))
-    installation.site_folders = _site_folders()
-    installed = look_at_again(installation.site_folders, cache)
+    installation.site_directories = _site_directories()
+    installed = look_at_again(installation.site_directories, cache)
     installation.left_out = installed.left_out
     for info in installed.editable_info:
         _add_tree(installation.sources, os.path.basename(info), info)
     apart = {*installed.editable_info, *installed.left_out_files}
-    for folder in installation.site_folders:
-        with os.scandir(folder) as entries:
+    for directory in installation.site_directories:
+        with os.scandir(directory) as entries:
             for entry in entries:
                 _add_entry(installation, entry, apart)
     _add_own(installation)
@@ -100,23 +100,23 @@ def fingerprint(files: dict[str, str], *more: str) -> str:
     return digest.hexdigest()
 
 
-def _site_folders() -> list[Path]:
+def _site_directories() -> list[Path]:
     named = site.getsitepackages()
     if site.ENABLE_USER_SITE:
         named.insert(0, site.getusersitepackages())
-    searched = {os.path.abspath(folder) for folder in sys.path}
-    folders = [Path(one) for one in named if os.path.abspath(one) in searched]
-    return [folder for folder in folders if folder.is_dir()]
+    searched = {os.path.abspath(directory) for directory in sys.path}
+    directories = [Path(one) for one in named if os.path.abspath(one) in searched]
+    return [directory for directory in directories if directory.is_dir()]
 
 
-def _add_stdlib(found: Installation, folder: str) -> None:
-    for name, path in _walk(folder, _STDLIB_LEFT_OUT):
+def _add_stdlib(found: Installation, directory: str) -> None:
+    for name, path in _walk(directory, _STDLIB_LEFT_OUT):
         if not _STDLIB_FILES_LEFT_OUT.fullmatch(os.path.basename(name)):
             found.environment[f"{found.stdlib}/{name}"] = path
 
 
 def _add_entry(found: Installation, entry: os.DirEntry[str], apart: set[str]) -> None:
-    """Take what stands in a site folder, unless it goes elsewhere or stays."""
+    """Take what stands in a site directory, unless it goes elsewhere or stays."""
     name = entry.name
     if entry.path in apart or name == "__pycache__" or name.startswith(("__editable__", "~")):
         return
@@ -128,9 +128,9 @@ def _add_entry(found: Installation, entry: os.DirEntry[str], apart: set[str]) ->
         found.environment.setdefault(f"{found.packages}/{name}", entry.path)
     else:
         trimmed = name in _TRIMMED
-        for below, path in _walk(entry.path, _TRIMMED_FOLDERS if trimmed else None):
+        for below, path in _walk(entry.path, _TRIMMED_DIRECTORIES if trimmed else None):
             if path not in apart and not (trimmed and below.endswith(_TRIMMED_SUFFIXES)):
-                # Two folders may contain parts of one package: the first on `sys.path` wins.
+                # Two directories may contain parts of one package: the first on `sys.path` wins.
                 found.environment.setdefault(f"{found.packages}/{name}/{below}", path)
 
 
@@ -138,7 +138,9 @@ def _follow(found: Installation, pth: Path) -> None:
     """Take what a .pth file makes importable; keep what else it does."""
     sources, code = editable_sources(pth)
     for name, path in sources.items():
-        if path.exists() and not any(path.is_relative_to(folder) for folder in found.site_folders):
+        if path.exists() and not any(
+            path.is_relative_to(directory) for directory in found.site_directories
+        ):
             target = name if path.suffix == ".so" else name.replace(".", "/")
             _add_tree(found.sources, target + ".py" * (path.suffix == ".py"), str(path))
     if code:
@@ -146,7 +148,7 @@ def _follow(found: Installation, pth: Path) -> None:
 
 
 def _add_own(found: Installation) -> None:
-    """flowyarn where it is not installed but found by PYTHONPATH or in the working folder."""
+    """flowyarn where it is not installed but found by PYTHONPATH or in the working directory."""
     import flowyarn.errors
     import flowyarn_engine
 
@@ -166,10 +168,10 @@ def _add_tree(files: dict[str, str], name: str, path: str) -> None:
 
 
 def _walk(
-    folder: str, left_out: re.Pattern[str] | None = None, below: str = ""
+    directory: str, left_out: re.Pattern[str] | None = None, below: str = ""
 ) -> Iterator[tuple[str, str]]:
-    """The files below a folder: names in it and paths; without byte code and hidden ones."""
-    with os.scandir(folder) as entries:
+    """The files below a directory: names in it and paths; without byte code and hidden ones."""
+    with os.scandir(directory) as entries:
         for entry in entries:
             name = entry.name
             if name == "__pycache__" or name[0] == "." or name.endswith(".pyc"):

@@ -20,7 +20,7 @@ _OF_THE_NODE: Final = re.compile(
 #: libnsl.so.2 and libcrypt are no longer parts of the C library, so they are packed.
 _NOT_OF_THE_NODE: Final = re.compile(r"libnsl\.so\.2")
 _CACHE_LINE: Final = re.compile(r"^\s+(\S+) \(([^)]*)\) => (.*)$")
-_DEFAULT_FOLDERS: Final = ("/lib64", "/usr/lib64", "/lib", "/usr/lib", "/usr/local/lib")
+_DEFAULT_DIRECTORIES: Final = ("/lib64", "/usr/lib64", "/lib", "/usr/lib", "/usr/local/lib")
 
 
 def is_of_the_node(name: str) -> bool:
@@ -44,9 +44,9 @@ class LibrarySearch:
 
         Args:
             binaries: everything that is packed and may be a binary.
-            packed: folders that are packed as they are: what is found in them is not asked for.
+            packed: directories that are packed as they are: what is found in them is not asked for.
         """
-        folders = [os.path.join(one, "") for one in packed]
+        directories = [os.path.join(one, "") for one in packed]
         libraries: dict[str, Path] = {}
         todo = list(binaries)
         while todo:
@@ -59,7 +59,7 @@ class LibrarySearch:
                 path = self._find(name, binary, dynamic)
                 # A library that is missing on this machine, as one of a plugin may be, is not
                 # needed on the nodes either.
-                if path is not None and not str(path).startswith(tuple(folders)):
+                if path is not None and not str(path).startswith(tuple(directories)):
                     libraries[name] = path
                     todo.append(path)
         return libraries
@@ -67,18 +67,18 @@ class LibrarySearch:
     def _find(self, name: str, binary: Path, dynamic: Dynamic) -> Path | None:
         own = dynamic.runpath or dynamic.rpath
         program = self._program_dynamic.rpath or self._program_dynamic.runpath
-        folders = [_expand(one, binary) for one in own]
-        folders += [_expand(one, self._program) for one in program]
-        folders += os.environ.get("LD_LIBRARY_PATH", "").split(":")
-        for folder in (*folders, *self._cache.get(name, ()), *_DEFAULT_FOLDERS):
-            path = Path(folder, name)
-            if folder and path.exists():
+        directories = [_expand(one, binary) for one in own]
+        directories += [_expand(one, self._program) for one in program]
+        directories += os.environ.get("LD_LIBRARY_PATH", "").split(":")
+        for directory in (*directories, *self._cache.get(name, ()), *_DEFAULT_DIRECTORIES):
+            path = Path(directory, name)
+            if directory and path.exists():
                 return path
         return None
 
     @cached_property
     def _cache(self) -> dict[str, list[str]]:
-        """What ldconfig knows: name -> folders."""
+        """What ldconfig knows: name -> directories."""
         known: dict[str, list[str]] = {}
         for command in ("ldconfig", "/sbin/ldconfig"):
             try:
@@ -95,6 +95,6 @@ class LibrarySearch:
         return known
 
 
-def _expand(folder: str, binary: Path) -> str:
+def _expand(directory: str, binary: Path) -> str:
     origin = str(binary.resolve().parent)
-    return folder.replace("${ORIGIN}", origin).replace("$ORIGIN", origin)
+    return directory.replace("${ORIGIN}", origin).replace("$ORIGIN", origin)

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from flowyarn.client.packaging.archive import FASTEST, Member, Written, write_archive
+from flowyarn.client.packaging.archive import FASTEST, ArchiveResult, Member, write_archive
 from flowyarn.deployment.archive_store import SUFFIX, ArchiveStore, Report, now_and_then
 from flowyarn.deployment.yarn.environment.contents import (
     ENVIRONMENT,
@@ -32,7 +32,7 @@ from flowyarn.deployment.yarn.environment.installation import (
     fingerprint,
 )
 from flowyarn.errors import ProgramError
-from flowyarn.system.cache_directory import cache_folder
+from flowyarn.system.cache_directory import cache_directory
 
 if TYPE_CHECKING:
     from fsspec import AbstractFileSystem
@@ -59,7 +59,7 @@ class ShippedEnvironment:
     Attributes:
         files: name in the container -> URL of an archive, to be unpacked under that name by
             YARN, with visibility PRIVATE so that its cache keeps it for the user's next container.
-        command: shell words that start the interpreter, relative to the container's folder.
+        command: shell words that start the interpreter, relative to the container's directory.
         environ: environment variables for the container.
         glibc: What the nodes must provide.
     """
@@ -81,7 +81,7 @@ def ship_environment(
 
     Args:
         filesystem: of the cluster.
-        base_url: the user's folder of flowyarn's there; archives go to `envs/` below.
+        base_url: the user's directory of flowyarn's there; archives go to `envs/` below.
         configuration: of the client.
         report: told what takes long, a line each.
 
@@ -101,9 +101,9 @@ def ship_environment(
             hint="submit from an x86-64 machine",
         )
     store = ArchiveStore(filesystem, base_url, report)
-    store.make_folder()  # raises an error now, not only after the packing, which takes long
-    known = _Known(cache_folder("envs"))
-    installation = find_installation(known.folder)
+    store.make_directory()  # raises an error now, not only after the packing, which takes long
+    known = _Known(cache_directory("envs"))
+    installation = find_installation(known.directory)
     key = fingerprint(installation.environment, _FORMAT, sys.version, str(installation.interpreter))
     environment = known.find_or_make(
         store,
@@ -122,7 +122,7 @@ def ship_environment(
     )
     return ShippedEnvironment(
         files={ENVIRONMENT: store.url(environment), SOURCES: store.url(sources)},
-        # With -P Python does not import from the container's folder.
+        # With -P Python does not import from the container's directory.
         command=f"{ENVIRONMENT}/bin/python -P",
         environ={"PYTHONNOUSERSITE": "1"},
         glibc=known.glibc(key, installation),
@@ -133,12 +133,12 @@ class _Known:
     """Which archive a fingerprint stands for, kept on this machine.
 
     Args:
-        folder: exists.
+        directory: exists.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self.byte_code = folder / "byte-code"
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.byte_code = directory / "byte-code"
         self.byte_code.mkdir(exist_ok=True)
 
     def find_or_make(
@@ -151,20 +151,20 @@ class _Known:
         level: int = FASTEST,
     ) -> str:
         """The sha256 of an archive that is in the store."""
-        note = self.folder / f"{key}.json"
+        note = self.directory / f"{key}.json"
         try:
             sha256 = str(json.loads(note.read_text())["sha256"])
         except (FileNotFoundError, ValueError, KeyError):
             sha256 = ""
         if sha256 and store.has(sha256):
             return sha256
-        if sha256 and (kept := self.folder / f"{sha256}{SUFFIX}").exists():
-            # The archive was packed for another cluster, or is in another user's folder: it only
+        if sha256 and (kept := self.directory / f"{sha256}{SUFFIX}").exists():
+            # The archive was packed for another cluster, or is in another user's directory: it only
             # has to be uploaded.
             store.keep(sha256, SUFFIX, kept, what)
             return sha256
         self._prune()
-        with tempfile.NamedTemporaryFile(dir=self.folder, prefix="packing-") as packed:
+        with tempfile.NamedTemporaryFile(dir=self.directory, prefix="packing-") as packed:
             written = _pack(members, Path(packed.name), what, report, level)
             store.keep(written.sha256, SUFFIX, Path(packed.name), what)
             self._keep_archive(Path(packed.name), written.sha256)
@@ -175,7 +175,7 @@ class _Known:
 
     def glibc(self, key: str, installation: Installation) -> GlibcRequirement:
         """Return the glibc that the installation with this fingerprint needs."""
-        note = self.folder / f"{key}.glibc.json"
+        note = self.directory / f"{key}.glibc.json"
         with suppress(FileNotFoundError, msgspec.DecodeError):
             return msgspec.json.decode(note.read_bytes(), type=GlibcRequirement)
         binaries, libraries = native_files(installation)
@@ -185,17 +185,17 @@ class _Known:
 
     def _keep_archive(self, packed: Path, sha256: str) -> None:
         """Keep an archive on this machine; older ones go, but for the newest."""
-        kept = self.folder / f"{sha256}{SUFFIX}"
+        kept = self.directory / f"{sha256}{SUFFIX}"
         kept.unlink(missing_ok=True)
         kept.hardlink_to(packed)
-        archives = sorted(self.folder.glob(f"*{SUFFIX}"), key=lambda path: path.stat().st_mtime)
+        archives = sorted(self.directory.glob(f"*{SUFFIX}"), key=lambda path: path.stat().st_mtime)
         for archive in archives[:-_ARCHIVES_MAX]:
             archive.unlink(missing_ok=True)
 
     def _prune(self) -> None:
         """Forget old things: each change of a source leaves its byte code and a note here."""
-        for folder in (self.folder, self.byte_code):
-            files = [path for path in folder.iterdir() if path.is_file()]
+        for directory in (self.directory, self.byte_code):
+            files = [path for path in directory.iterdir() if path.is_file()]
             if len(files) > _KEPT_MAX:
                 files.sort(key=lambda one: one.stat().st_mtime)
                 for file in files[: len(files) // 2]:
@@ -204,7 +204,7 @@ class _Known:
 
 def _pack(
     members: Callable[[], list[Member]], path: Path, what: str, report: Report, level: int
-) -> Written:
+) -> ArchiveResult:
     report(f"packing {what} (once)")
     started = time.monotonic()
     tell = now_and_then(report)

@@ -86,8 +86,8 @@ class AggregatedLogs:
         self._read: dict[str, list[AggregatedFile]] = {}
 
     @property
-    def folders(self) -> list[str]:
-        """The URLs at which the application's folder may be, the likeliest first."""
+    def directories(self) -> list[str]:
+        """The URLs at which the application's directory may be, the likeliest first."""
         get = self._hadoop.get
         common = get("yarn.nodemanager.remote-app-log-dir") or "/tmp/logs"
         suffix = get("yarn.nodemanager.remote-app-log-dir-suffix") or "logs"
@@ -111,10 +111,10 @@ class AggregatedLogs:
             ClusterError: HDFS cannot be reached.
         """
         files: list[AggregatedFile] = []
-        for folder in self.folders:
-            on = filesystem(folder)
+        for directory in self.directories:
+            on = filesystem(directory)
             try:
-                entries = on.ls(on._strip_protocol(folder), detail=True)
+                entries = on.ls(on._strip_protocol(directory), detail=True)
             except FileNotFoundError:
                 continue
             except HdfsPermissionError as error:

@@ -35,7 +35,7 @@ class ContainerUnknownError(ClusterError):
 
 @dataclass(frozen=True)
 class RemoteFile:
-    """A file in a container's log folder.
+    """A file in a container's log directory.
 
     Attributes:
         modified: seconds since 1970.
@@ -75,7 +75,7 @@ class NodeManager:
             return False
 
     def files(self, container: str) -> list[RemoteFile]:
-        """The files in the container's log folder.
+        """The files in the container's log directory.
 
         Raises:
             ContainerUnknownError: it has no such container.

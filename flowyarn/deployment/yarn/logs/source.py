@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final
 
 from flowyarn.client.logs.rest_source import RestLogs
-from flowyarn.client.logs.source import LogFile, LogProcess, Look
+from flowyarn.client.logs.source import LogFile, LogListing, LogProcess
 from flowyarn.client.rest_client import RestClient
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.logs.aggregated import AggregatedLogs, UnknownFormatError
@@ -83,7 +83,7 @@ class YarnLogs:
         self._by_command: list[LogFile] | None = None
         self._told: set[str] = set()
 
-    def look(self) -> Look:
+    def look(self) -> LogListing:
         """See LogSource.
 
         Raises:
@@ -95,21 +95,21 @@ class YarnLogs:
         state = str(app["state"])
         if state in ENDED and self._of_job_manager is not None:
             self._report(f"{self._application_id} has ended; `flow logs` shows its last lines")
-            return Look((), ended=True)
+            return LogListing((), ended=True)
         if state in ENDED and _is_hidden(app):
             return self._hidden_after_the_end(str(app["user"]))
         if state in ENDED:
             return self._after_the_end(app)
         if state in _WAITING:
             self._report(f"{self._application_id} waits to be started")
-            return Look((), ended=False)
+            return LogListing((), ended=False)
         if self._rest is not None and _is_hidden(app):
             self._of_job_manager = self._of_job_manager or RestLogs(
                 self._rest(), self._report, self._wanted
             )
             return self._of_job_manager.look()
         self._containers.refresh()
-        return Look(self._on_nodes(), ended=False)
+        return LogListing(self._on_nodes(), ended=False)
 
     def processes(self) -> list[LogProcess]:
         """The containers that the last look found, wanted or not."""
@@ -173,7 +173,7 @@ class YarnLogs:
 
     # ------------------------------------------------------------------------- when it has ended
 
-    def _after_the_end(self, app: dict[str, Any]) -> Look:
+    def _after_the_end(self, app: dict[str, Any]) -> LogListing:
         now = time.monotonic()
         self._ended_at = self._ended_at or now
         status = str(app.get("logAggregationStatus") or "")
@@ -189,9 +189,9 @@ class YarnLogs:
             )
         if done:
             self._explain(status, files)
-        return Look(files, ended=done, settling=not done)
+        return LogListing(files, ended=done, settling=not done)
 
-    def _hidden_after_the_end(self, user: str) -> Look:
+    def _hidden_after_the_end(self, user: str) -> LogListing:
         """What HDFS has; YARN does not tell whether that is all."""
         now = time.monotonic()
         self._ended_at = self._ended_at or now
@@ -201,7 +201,7 @@ class YarnLogs:
         done = late or (bool(files) and SystemClock().now_ms() / 1000 - newest > SETTLED_S)
         if done:
             self._explain("SUCCEEDED", files)
-        return Look(files, ended=done, settling=not done)
+        return LogListing(files, ended=done, settling=not done)
 
     def _has_run(self) -> bool:
         """Whether an ApplicationMaster has ever been given a place."""
@@ -235,7 +235,7 @@ class YarnLogs:
         logs = logs_by_command(self._application_id, user, error)
         return [file for file in logs if self._wanted(file.process)]
 
-    def _forgotten(self) -> Look:
+    def _forgotten(self) -> LogListing:
         """The ResourceManager knows nothing of it; its logs may be on HDFS all the same."""
         files = self._from_hdfs(self._hadoop.user, done=True)
         if not files:
@@ -245,7 +245,7 @@ class YarnLogs:
                 f"ago, and no logs of {self._hadoop.user}'s are kept of it on HDFS",
                 hint="`yarn application -list -appStates ALL` shows those that it knows",
             )
-        return Look(files, ended=True)
+        return LogListing(files, ended=True)
 
     def _explain(self, status: str, files: list[LogFile]) -> None:
         """Say what is missing and why."""
@@ -259,7 +259,7 @@ class YarnLogs:
         elif status != "SUCCEEDED":
             self._report(f"YARN could not collect all logs ({status})")
         if not files and self._collected is not None and not self._collected.files():
-            where = " or ".join(self._collected.folders)
+            where = " or ".join(self._collected.directories)
             raise ClusterError(
                 f"there are no logs of {self._application_id} any more",
                 detail=f"YARN says of their collection: {status or 'nothing'}; "

@@ -100,7 +100,7 @@ class Calculation:
 
     @cached_property
     def _on_columns(self) -> tuple[Any, Sequence[Any]] | None:
-        from flowyarn.table.runtime.vectorized.expressions import NotOnColumns, column
+        from flowyarn.table.runtime.vectorized.expressions import NotVectorizable, column
 
         if self.kinds or not self.columns:
             # Columns have no place for the kind of a change; and without any column the number of
@@ -109,7 +109,7 @@ class Calculation:
         try:
             test = None if self.condition is None else column(self.condition)
             return test, [column(one) for one in self.columns]
-        except NotOnColumns:
+        except NotVectorizable:
             return None
 
     @property

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import RowTypeInfo, TupleTypeInfo, Types
-from flowyarn.common.watermark_strategy import BatchTimes
+from flowyarn.common.watermark_strategy import BatchTimestampExtractor
 from flowyarn.records.batch import RecordBatch
 from flowyarn.table.functions.temporal import EPOCH, MILLISECOND
 from flowyarn.table.plan.expressions import Expression, Reference, rewrite
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True)
-class RowTimes(BatchTimes):
+class RowTimes(BatchTimestampExtractor):
     """An expression of the type TIMESTAMP or TIMESTAMP_LTZ, over the records of a source.
 
     Attributes:

@@ -8,11 +8,11 @@ from typing import Any, Final
 
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
-from flowyarn.table.functions.aggregates import Distinct, Kernel, OfUser, kernel
+from flowyarn.table.functions.aggregates import Distinct, Kernel, UserAggregateKernel, kernel
 from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.runtime.operators.changelog import (
-    Changes,
-    OfQuery,
+    ChangelogSpec,
+    QueryFunction,
     Record,
     at_end,
     fields,
@@ -149,13 +149,13 @@ class Aggregator:
 
 def _kernel(aggregate: Aggregate, retracts: bool) -> Kernel:
     if aggregate.function is not None:
-        aggregating: Kernel = OfUser(aggregate.function)
+        aggregating: Kernel = UserAggregateKernel(aggregate.function)
     else:
         aggregating = kernel(aggregate.name, aggregate.data_type, retracts)
     return Distinct(aggregating) if aggregate.distinct else aggregating
 
 
-class GroupAggregation(OfQuery, KeyedProcessFunction):
+class GroupAggregation(QueryFunction, KeyedProcessFunction):
     """Keeps a row for each key: its fields, and aggregates of the records that it had.
 
     Args:
@@ -169,7 +169,7 @@ class GroupAggregation(OfQuery, KeyedProcessFunction):
     """
 
     def __init__(
-        self, keys: tuple[int, ...], aggregates: tuple[Aggregate, ...], changes: Changes
+        self, keys: tuple[int, ...], aggregates: tuple[Aggregate, ...], changes: ChangelogSpec
     ) -> None:
         self._keys = keys
         self._aggregates = aggregates
@@ -177,7 +177,7 @@ class GroupAggregation(OfQuery, KeyedProcessFunction):
         self.only_reads = all(aggregate.function is None for aggregate in aggregates)
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        self._aggregator = Aggregator(self._aggregates, self._changes.given)
+        self._aggregator = Aggregator(self._aggregates, self._changes.input_has_row_kind)
         self._aggregator.open(runtime_context)
         self.groups = runtime_context.get_state(self._changes.value_state("group"))
         self._key = fields(self._keys)

@@ -30,7 +30,7 @@ DELETE: Final = 3
 Record = tuple[Any, ...]
 
 
-class OfQuery:
+class QueryFunction:
     """What functions of queries tell the engine.
 
     Attributes:
@@ -42,33 +42,33 @@ class OfQuery:
 
 
 @dataclass(frozen=True)
-class Changes:
+class ChangelogSpec:
     """How a function's records come and go.
 
     Attributes:
-        given: the records that it is given have a kind.
-        made: those that it makes have one.
-        by: the fields by which whoever gets an update finds the row that it replaces: if these stay
-            the same, that row need not be told. None: it has to be.
+        input_has_row_kind: the records that it is given have a kind.
+        output_has_row_kind: those that it makes have one.
+        upsert_key: the fields by which whoever gets an update finds the row that it replaces: if
+            these stay the same, that row need not be told. None: it has to be.
         at_end: results come when a key's records are through.
         ttl_ms: how long state is kept that nobody uses; 0: for ever.
         floats: rows may have NaN, which is not equal to itself.
     """
 
-    given: bool = False
-    made: bool = False
-    by: tuple[int, ...] | None = None
+    input_has_row_kind: bool = False
+    output_has_row_kind: bool = False
+    upsert_key: tuple[int, ...] | None = None
     at_end: bool = False
     ttl_ms: int = 0
     floats: bool = True
 
     def takes_back(self, record: Record) -> bool:
         """Whether a record takes back a row that came before."""
-        return self.given and record[-1] in (UPDATE_BEFORE, DELETE)
+        return self.input_has_row_kind and record[-1] in (UPDATE_BEFORE, DELETE)
 
     def without_kind(self, record: Record) -> Record:
         """The row that a record is about."""
-        return record[:-1] if self.given else record
+        return record[:-1] if self.input_has_row_kind else record
 
     def update(self, before: Record | None, after: Record | None) -> list[Record]:
         """The records that tell of a row that was there, and one that is now."""
@@ -78,7 +78,7 @@ class Changes:
         self, befores: Iterable[Record | None], afters: Iterable[Record | None]
     ) -> list[Record]:
         """The same for many rows, each beside what is there now in its place."""
-        made, by, floats = self.made, self.by, self.floats
+        made, by, floats = self.output_has_row_kind, self.upsert_key, self.floats
         records: list[Record] = []
         for before, after in zip(befores, afters, strict=True):
             if before is None:

@@ -10,10 +10,10 @@ from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.runtime.evaluation.rows import row_projection
-from flowyarn.table.runtime.operators.changelog import Changes, OfQuery, Record
+from flowyarn.table.runtime.operators.changelog import ChangelogSpec, QueryFunction, Record
 
 
-class Correlation(OfQuery, FlatMapFunction):
+class Correlation(QueryFunction, FlatMapFunction):
     """Calls a table function with values of each record.
 
     Args:
@@ -29,7 +29,7 @@ class Correlation(OfQuery, FlatMapFunction):
         width: int,
         outer: bool,
         zone: str,
-        changes: Changes,
+        changes: ChangelogSpec,
     ) -> None:
         self._function = function
         self._arguments = arguments
@@ -57,6 +57,6 @@ class Correlation(OfQuery, FlatMapFunction):
 
     def flat_map(self, value: Record) -> Iterator[Record]:
         """The same of a record, whose kind goes along."""
-        change = value[len(value) - self._changes.given :]
+        change = value[len(value) - self._changes.input_has_row_kind :]
         for row in self.rows(self._changes.without_kind(value)):
             yield row + change

@@ -11,8 +11,8 @@ from flowyarn.datastream.process_functions import KeyedCoProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.datastream.state import MapStateDescriptor
 from flowyarn.table.plan.joins import Interval
-from flowyarn.table.runtime.operators.changelog import OfQuery, Record
-from flowyarn.table.runtime.operators.join import LEFT, OUTER, RIGHT, Matching
+from flowyarn.table.runtime.operators.changelog import QueryFunction, Record
+from flowyarn.table.runtime.operators.join import LEFT, OUTER, RIGHT, JoinCondition
 from flowyarn.table.runtime.operators.windows import to_ms
 
 #: The shortest span, ms. Rows are kept by spans of time that are long enough for a row's partners
@@ -20,10 +20,10 @@ from flowyarn.table.runtime.operators.windows import to_ms
 _SPAN_MS_MIN: Final = 1000
 
 
-class IntervalPairs(OfQuery, ProcessJoinFunction):
+class IntervalPairs(QueryFunction, ProcessJoinFunction):
     """Pairs that an interval join finds, if the rest of the condition is true."""
 
-    def __init__(self, matching: Matching) -> None:
+    def __init__(self, matching: JoinCondition) -> None:
         self._matching = matching
 
     def process_element(self, left: Record, right: Record, ctx: ProcessJoinFunction.Context) -> Any:
@@ -34,7 +34,7 @@ class IntervalPairs(OfQuery, ProcessJoinFunction):
         return [row + partner for partner in partners]
 
 
-class OuterIntervalJoin(OfQuery, KeyedCoProcessFunction):
+class OuterIntervalJoin(QueryFunction, KeyedCoProcessFunction):
     """Joins rows of two sides; one without a partner comes with NULLs when none can come any more.
 
     Args:
@@ -43,7 +43,7 @@ class OuterIntervalJoin(OfQuery, KeyedCoProcessFunction):
         interval: how near the times are to each other.
     """
 
-    def __init__(self, kind: str, matching: Matching, interval: Interval) -> None:
+    def __init__(self, kind: str, matching: JoinCondition, interval: Interval) -> None:
         self._outer = OUTER[kind]
         self._matching = matching
         self._times = interval.left, interval.right

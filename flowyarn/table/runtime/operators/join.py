@@ -19,13 +19,13 @@ from flowyarn.table.runtime.operators.changelog import (
     DELETE,
     INSERT,
     UPDATE_BEFORE,
-    Changes,
-    OfQuery,
+    ChangelogSpec,
+    QueryFunction,
     Record,
     at_end,
     identity,
 )
-from flowyarn.table.runtime.operators.windows import OfWindows, Timeline, to_ms
+from flowyarn.table.runtime.operators.windows import Timeline, WindowQueryFunction, to_ms
 
 LEFT: Final = 0
 RIGHT: Final = 1
@@ -35,7 +35,7 @@ RIGHT: Final = 1
 OUTER: Final = {"LEFT": (True, False), "RIGHT": (False, True), "FULL": (True, True)}
 
 
-class Matching:
+class JoinCondition:
     """Which rows of two sides go together.
 
     Args:
@@ -78,7 +78,7 @@ class Matching:
         return (left or (None,) * self.widths[LEFT]) + (right or (None,) * self.widths[RIGHT])
 
 
-class RegularJoin(OfQuery, KeyedCoProcessFunction):
+class RegularJoin(QueryFunction, KeyedCoProcessFunction):
     """Joins what there is on both sides, for ever; rows come and go.
 
     Args:
@@ -90,9 +90,9 @@ class RegularJoin(OfQuery, KeyedCoProcessFunction):
     def __init__(
         self,
         kind: str,
-        matching: Matching,
+        matching: JoinCondition,
         kinds: tuple[bool, bool],
-        changes: Changes,
+        changes: ChangelogSpec,
         ttls_ms: tuple[int, int],
     ) -> None:
         self._kind = kind
@@ -168,17 +168,17 @@ class RegularJoin(OfQuery, KeyedCoProcessFunction):
                 yield from [self._made(other, change)] * times
 
     def _made(self, row: Record, kind: int) -> Record:
-        return (*row, kind) if self._changes.made else row
+        return (*row, kind) if self._changes.output_has_row_kind else row
 
 
-class Pairing:
+class BoundedJoiner:
     """Joins rows that are all there.
 
     Args:
         kind: as in `Join`.
     """
 
-    def __init__(self, kind: str, matching: Matching) -> None:
+    def __init__(self, kind: str, matching: JoinCondition) -> None:
         self._kind = kind
         self._outer = OUTER.get(kind, (False, False))
         self._matching = matching
@@ -212,14 +212,16 @@ class Pairing:
                     yield matching.pair(LEFT, None, other)
 
 
-class WindowJoin(OfWindows):
+class WindowJoin(WindowQueryFunction):
     """Joins the rows of a window when it is over.
 
     Args:
         window_ends: the field of each side that says when the window ends.
     """
 
-    def __init__(self, pairing: Pairing, window_ends: tuple[int, int], zone: str | None) -> None:
+    def __init__(
+        self, pairing: BoundedJoiner, window_ends: tuple[int, int], zone: str | None
+    ) -> None:
         self._timeline = Timeline(zone)
         self._pairing = pairing
         self._window_ends = window_ends
@@ -242,10 +244,10 @@ class WindowJoin(OfWindows):
             yield from self._pairing.joined(*sides)
 
 
-class JoinAtEnd(OfQuery, KeyedCoProcessFunction):
+class BatchJoin(QueryFunction, KeyedCoProcessFunction):
     """Joins all rows of a key when they are through: in BATCH mode."""
 
-    def __init__(self, pairing: Pairing, changes: Changes) -> None:
+    def __init__(self, pairing: BoundedJoiner, changes: ChangelogSpec) -> None:
         self._pairing = pairing
         self._changes = changes
 
@@ -277,7 +279,7 @@ class JoinAtEnd(OfQuery, KeyedCoProcessFunction):
         return self._pairing.joined(lefts, rights)
 
 
-class VersionJoin(OfQuery, KeyedCoProcessFunction):
+class TemporalRowTimeJoin(QueryFunction, KeyedCoProcessFunction):
     """Joins each row with the version that a table's row had at its time.
 
     Rows wait until event time has come so far; then versions that nobody asks for any more go.
@@ -291,10 +293,10 @@ class VersionJoin(OfQuery, KeyedCoProcessFunction):
     def __init__(
         self,
         outer: bool,
-        matching: Matching,
+        matching: JoinCondition,
         times: tuple[int, int],
         kinds: tuple[bool, bool],
-        changes: Changes,
+        changes: ChangelogSpec,
     ) -> None:
         self._outer = outer
         self._matching = matching

@@ -13,8 +13,8 @@ from flowyarn.datastream.async_functions import AsyncFunction
 from flowyarn.table.plan.expressions import Expression
 from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.runtime.evaluation.rows import row_projection
-from flowyarn.table.runtime.operators.changelog import OfQuery
-from flowyarn.table.runtime.operators.join import LEFT, Matching
+from flowyarn.table.runtime.operators.changelog import QueryFunction
+from flowyarn.table.runtime.operators.join import LEFT, JoinCondition
 
 if TYPE_CHECKING:
     from flowyarn.datastream.runtime_context import RuntimeContext
@@ -48,7 +48,7 @@ class TableLookup(Protocol):
         """The rows of each key; keys without rows may be missing. It may take its time."""
 
 
-class LookupFunction(OfQuery, AsyncFunction):
+class LookupFunction(QueryFunction, AsyncFunction):
     """Asks for the rows of all records that wait at a time at once, and remembers them for a while.
 
     Args:
@@ -65,7 +65,7 @@ class LookupFunction(OfQuery, AsyncFunction):
         lookup: TableLookup,
         keys: tuple[Expression, ...],
         outer: bool,
-        matching: Matching,
+        matching: JoinCondition,
         zone: str,
         retry: tuple[int, int] = (0, 0),
     ) -> None:

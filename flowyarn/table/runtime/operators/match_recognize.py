@@ -19,11 +19,11 @@ from flowyarn.cep import (
 from flowyarn.cep.functions import Match as Found
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.table.plan.expressions import TRUE
-from flowyarn.table.plan.ordering import Match, Order, Pick, Variable
+from flowyarn.table.plan.ordering import Match, MatchValue, Order, Variable
 from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.runtime.evaluation.rows import row_filter, row_projection
 from flowyarn.table.runtime.operators.aggregation import Aggregator
-from flowyarn.table.runtime.operators.changelog import OfQuery, Record, fields
+from flowyarn.table.runtime.operators.changelog import QueryFunction, Record, fields
 from flowyarn.table.runtime.operators.rank import sort_key
 
 #: Gives the rows that a pattern variable has matched; for "" those of all variables.
@@ -79,14 +79,14 @@ class _Picks:
         zone: the name of the session's time zone.
     """
 
-    def __init__(self, picks: Sequence[Pick], zone: str) -> None:
+    def __init__(self, picks: Sequence[MatchValue], zone: str) -> None:
         self._takes = [
             (pick, row_projection(pick.values, time_zone(zone)), self._aggregator(pick))
             for pick in picks
         ]
 
     @staticmethod
-    def _aggregator(pick: Pick) -> Aggregator | None:
+    def _aggregator(pick: MatchValue) -> Aggregator | None:
         return None if pick.aggregate is None else Aggregator([pick.aggregate], retracts=False)
 
     def open(self, runtime_context: RuntimeContext) -> None:
@@ -151,7 +151,7 @@ class Definition(RichIterativeCondition):
         return bool(self._passes([self._picks.of(rows_of)])[0])
 
 
-class Matches(OfQuery, PatternProcessFunction):
+class Matches(QueryFunction, PatternProcessFunction):
     """Makes a record of each match.
 
     Args:
@@ -179,7 +179,7 @@ class Matches(OfQuery, PatternProcessFunction):
         return [self._key(every[0]) + picked]
 
 
-class InOrder:
+class RowComparator:
     """Compares rows of the same time.
 
     Args:

@@ -8,10 +8,15 @@ from typing import Protocol
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.table.runtime.evaluation.calculation import Calculation
-from flowyarn.table.runtime.operators.changelog import Changes, OfQuery, Record, identity
+from flowyarn.table.runtime.operators.changelog import (
+    ChangelogSpec,
+    QueryFunction,
+    Record,
+    identity,
+)
 
 
-class RowsOf(Protocol):
+class RowExpander(Protocol):
     """Makes any number of rows of one."""
 
     def open(self, runtime_context: RuntimeContext) -> None:
@@ -46,13 +51,13 @@ class ComputedRows:
         return self._calculation.project([row]) if passes is None or passes([row])[0] else ()
 
 
-class Remembered(OfQuery, KeyedProcessFunction):
+class NonDeterministicMaterializer(QueryFunction, KeyedProcessFunction):
     """Gives the end of a row the values that its beginning was given, as of UUID() or RAND().
 
     So whoever finds rows again by their values finds them.
     """
 
-    def __init__(self, rows_of: RowsOf, changes: Changes) -> None:
+    def __init__(self, rows_of: RowExpander, changes: ChangelogSpec) -> None:
         self._rows_of = rows_of
         self._changes = changes
 

@@ -16,12 +16,12 @@ from flowyarn.table.functions.not_a_number import findable
 from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.plan.ordering import Frame, Order
 from flowyarn.table.runtime.operators.aggregation import Aggregator
-from flowyarn.table.runtime.operators.changelog import Changes, OfQuery, Record, fields
-from flowyarn.table.runtime.operators.rank import RowsAtEnd, in_order
+from flowyarn.table.runtime.operators.changelog import ChangelogSpec, QueryFunction, Record, fields
+from flowyarn.table.runtime.operators.rank import BatchSort, in_order
 from flowyarn.table.runtime.operators.windows import to_ms
 
 
-class OverAggregation(OfQuery, KeyedProcessFunction):
+class OverAggregation(QueryFunction, KeyedProcessFunction):
     """Gives each record with aggregates of those before it, in the order of time.
 
     By event time records wait until it has come so far, and are then taken in its order.
@@ -38,7 +38,7 @@ class OverAggregation(OfQuery, KeyedProcessFunction):
         in_event_time: bool,
         unit: str,
         limit: int | None,
-        changes: Changes,
+        changes: ChangelogSpec,
     ) -> None:
         self._aggregates = aggregates
         self._time = time
@@ -110,7 +110,7 @@ class OverAggregation(OfQuery, KeyedProcessFunction):
             self._aggregator.retract(group, frame.pop(0)[1])
 
 
-class OverFrames(RowsAtEnd):
+class OverFrames(BatchSort):
     """Gives the rows of a key, each with what functions say of the rows around it."""
 
     def __init__(
@@ -118,7 +118,7 @@ class OverFrames(RowsAtEnd):
         order: tuple[Order, ...],
         aggregates: tuple[Aggregate, ...],
         frame: Frame,
-        changes: Changes,
+        changes: ChangelogSpec,
     ) -> None:
         super().__init__(order, changes)
         self._frame = frame

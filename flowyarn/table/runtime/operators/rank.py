@@ -18,8 +18,8 @@ from flowyarn.table.runtime.operators.changelog import (
     INSERT,
     UPDATE_AFTER,
     UPDATE_BEFORE,
-    Changes,
-    OfQuery,
+    ChangelogSpec,
+    QueryFunction,
     Record,
     at_end,
 )
@@ -83,17 +83,17 @@ def in_order(rows: list[Record], order: tuple[Order, ...]) -> list[Record]:
     return rows
 
 
-class RowsAtEnd(OfQuery, KeyedProcessFunction):
+class BatchSort(QueryFunction, KeyedProcessFunction):
     """Keeps the rows of a key until the input has ended, then gives them in order.
 
     Args:
-        first, last, numbered, latest_first: as in `Ranking`.
+        first, last, numbered, latest_first: as in `TopNFunction`.
     """
 
     def __init__(
         self,
         order: tuple[Order, ...],
-        changes: Changes,
+        changes: ChangelogSpec,
         first: int = 1,
         last: int | None = None,
         numbered: bool = False,
@@ -125,7 +125,7 @@ class RowsAtEnd(OfQuery, KeyedProcessFunction):
         return [(*row, place) for place, row in enumerate(rows, start=self._places.start + 1)]
 
 
-class Ranking(OfQuery, KeyedProcessFunction):
+class TopNFunction(QueryFunction, KeyedProcessFunction):
     """Keeps the rows of a key from one place to another in an order.
 
     Args:
@@ -145,7 +145,7 @@ class Ranking(OfQuery, KeyedProcessFunction):
         numbered: bool,
         latest_first: bool,
         window_end: int | None,
-        changes: Changes,
+        changes: ChangelogSpec,
         zone: str | None = None,
     ) -> None:
         self._order = order
@@ -183,17 +183,17 @@ class Ranking(OfQuery, KeyedProcessFunction):
         else:
             bisect = bisect_left if self._latest_first else bisect_right
             place = bisect(rows, self._sort_key(row), key=self._sort_key)
-            if place == self._last and not changes.given:
+            if place == self._last and not changes.input_has_row_kind:
                 return None  # the row is behind all places that count
             after = [*rows[:place], row, *rows[place:]]
-        kept = after if changes.given else after[: self._last]
+        kept = after if changes.input_has_row_kind else after[: self._last]
         if kept:
             self._rows.update(kept)
         else:
             self._rows.clear()
         if changes.at_end or self._window_end is not None:
             return None
-        if not changes.made:  # without updates rows are only added, never replaced
+        if not changes.output_has_row_kind:  # without updates rows are only added, never replaced
             return [row] if place >= self._first - 1 and len(after) > before else None
         if self._numbered:
             return self._moved(rows, after, place)
@@ -247,10 +247,10 @@ class Ranking(OfQuery, KeyedProcessFunction):
         return [(*row, place) for place, row in enumerate(rows, start=self._first)]
 
 
-class TimeSort(OfQuery, KeyedProcessFunction):
+class TimeSort(QueryFunction, KeyedProcessFunction):
     """Gives rows in an order that begins with event time, as soon as that has come so far."""
 
-    def __init__(self, order: tuple[Order, ...], changes: Changes) -> None:
+    def __init__(self, order: tuple[Order, ...], changes: ChangelogSpec) -> None:
         self._order = order
         self._changes = changes
 
@@ -276,10 +276,10 @@ class TimeSort(OfQuery, KeyedProcessFunction):
         return sorted(rows, key=sort_key(self._order))
 
 
-class LatestRow(OfQuery, KeyedProcessFunction):
+class ChangelogNormalizeFunction(QueryFunction, KeyedProcessFunction):
     """Completes the changes of a source that only tells the latest row of each key."""
 
-    def __init__(self, changes: Changes) -> None:
+    def __init__(self, changes: ChangelogSpec) -> None:
         self._changes = changes
 
     def open(self, runtime_context: RuntimeContext) -> None:

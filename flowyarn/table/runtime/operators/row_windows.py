@@ -10,10 +10,16 @@ from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.plan.row_windows import RowWindows
 from flowyarn.table.runtime.operators.aggregation import Aggregator
-from flowyarn.table.runtime.operators.changelog import Changes, OfQuery, Record, at_end, key_fields
+from flowyarn.table.runtime.operators.changelog import (
+    ChangelogSpec,
+    QueryFunction,
+    Record,
+    at_end,
+    key_fields,
+)
 
 
-class RowWindowAggregation(OfQuery, KeyedProcessFunction):
+class RowWindowAggregation(QueryFunction, KeyedProcessFunction):
     """Counts rows by key, and gives a result for each window that has all of its rows.
 
     Args:
@@ -29,7 +35,7 @@ class RowWindowAggregation(OfQuery, KeyedProcessFunction):
         keys: tuple[int, ...],
         aggregates: tuple[Aggregate, ...],
         time: int | None,
-        changes: Changes,
+        changes: ChangelogSpec,
     ) -> None:
         self._windows = windows
         self._keys = keys
@@ -39,7 +45,7 @@ class RowWindowAggregation(OfQuery, KeyedProcessFunction):
         self.only_reads = all(aggregate.function is None for aggregate in aggregates)
 
     def open(self, runtime_context: RuntimeContext) -> None:
-        self._aggregator = Aggregator(self._aggregates, self._changes.given)
+        self._aggregator = Aggregator(self._aggregates, self._changes.input_has_row_kind)
         self._aggregator.open(runtime_context)
         #: State: the number of rows since the last window began, and the groups of windows that are
         #: not full yet.

@@ -7,16 +7,16 @@ from typing import Any
 from flowyarn.datastream.process_functions import KeyedProcessFunction
 from flowyarn.datastream.runtime_context import RuntimeContext
 from flowyarn.table.functions.not_a_number import findable
-from flowyarn.table.runtime.operators.changelog import DELETE, Changes, OfQuery, Record
+from flowyarn.table.runtime.operators.changelog import DELETE, ChangelogSpec, QueryFunction, Record
 
 
-class RowsOfKey(OfQuery, KeyedProcessFunction):
+class SinkUpsertMaterializer(QueryFunction, KeyedProcessFunction):
     """Keeps the rows of a key that have not gone yet: the table has the one that came last.
 
     So it does not matter whether the end of a row is told before or after the next one.
     """
 
-    def __init__(self, changes: Changes) -> None:
+    def __init__(self, changes: ChangelogSpec) -> None:
         self._changes = changes
 
     def open(self, runtime_context: RuntimeContext) -> None:

@@ -24,7 +24,13 @@ from flowyarn.table.plan.aggregates import Aggregate
 from flowyarn.table.plan.windows import Windows
 from flowyarn.table.runtime.evaluation.calculation import time_zone
 from flowyarn.table.runtime.operators.aggregation import Aggregator, Partial
-from flowyarn.table.runtime.operators.changelog import Changes, OfQuery, Record, at_end, key_fields
+from flowyarn.table.runtime.operators.changelog import (
+    ChangelogSpec,
+    QueryFunction,
+    Record,
+    at_end,
+    key_fields,
+)
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -196,7 +202,7 @@ class WindowAssignment:
         return pa.RecordBatch.from_arrays(arrays, schema=arrow_schema(self.output_type)), None
 
 
-class OfWindows(OfQuery, ABC):
+class WindowQueryFunction(QueryFunction, ABC):
     """What a query has of each event-time window, by key: for a `WindowTablesSpec`."""
 
     _timeline: Timeline
@@ -218,7 +224,7 @@ class OfWindows(OfQuery, ABC):
         """The results of a window that is over, from what each key has of it."""
 
 
-class _Aggregation(OfQuery):
+class _Aggregation(QueryFunction):
     """Base of aggregations by key and window.
 
     Args:
@@ -233,7 +239,7 @@ class _Aggregation(OfQuery):
         aggregates: tuple[Aggregate, ...],
         time: int,
         zone: str | None,
-        changes: Changes,
+        changes: ChangelogSpec,
     ) -> None:
         self._keys = keys
         self._aggregates = aggregates
@@ -244,7 +250,7 @@ class _Aggregation(OfQuery):
 
     def open(self, runtime_context: RuntimeContext) -> None:
         """Open the user's functions."""
-        self._aggregator = Aggregator(self._aggregates, self._changes.given)
+        self._aggregator = Aggregator(self._aggregates, self._changes.input_has_row_kind)
         self._aggregator.open(runtime_context)
 
     def close(self) -> None:
@@ -261,7 +267,7 @@ class _Aggregation(OfQuery):
                 yield (*key_fields(key, count), *window, *self._aggregator.results(group))
 
 
-class TumblingAggregation(_Aggregation, OfWindows):
+class TumblingAggregation(_Aggregation, WindowQueryFunction):
     """Windows of event time that do not overlap; see `_Aggregation`."""
 
     def __init__(self, windows: Windows, *arguments: Any) -> None:

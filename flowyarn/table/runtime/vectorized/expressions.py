@@ -53,7 +53,7 @@ _COMPARISONS: Final = {
 }
 
 
-class NotOnColumns(Exception):
+class NotVectorizable(Exception):
     """An expression has to be carried out on rows."""
 
 
@@ -85,9 +85,9 @@ def column(expression: Expression) -> Column:
     """What computes an expression for a batch.
 
     Raises:
-        NotOnColumns: it has no form on columns.
+        NotVectorizable: it has no form on columns.
     """
-    raise NotOnColumns
+    raise NotVectorizable
 
 
 @column.register
@@ -108,7 +108,7 @@ def _(expression: CastTo) -> Column:
         wanted.name == "DOUBLE" or INTEGERS.get(wanted.name, 0) >= INTEGERS[given.name]
     )
     if not widens and not (given.name in TEXTS and wanted.name == "VARCHAR"):
-        raise NotOnColumns
+        raise NotVectorizable
     return _operand(expression.value, wanted)
 
 
@@ -147,12 +147,12 @@ def _(expression: Apply) -> Column:
         return _moment(*arguments)
     if name == "LIKE" and len(arguments) == 2 and isinstance(arguments[1], Constant):
         return _like(arguments[0], arguments[1].value)
-    raise NotOnColumns
+    raise NotVectorizable
 
 
 def _like(text: Expression, pattern: str | None) -> Column:
     if pattern is None or "\\" in pattern:
-        raise NotOnColumns
+        raise NotVectorizable
     texts = _operand(text, text.data_type)
     return lambda batch: pc.match_like(texts(batch), pattern)
 
@@ -163,7 +163,7 @@ def _moment(number: Expression, precision: Expression | None = None) -> Column:
     if isinstance(precision, Constant):
         digits = precision.value
     if number.data_type.name not in INTEGERS or not references(number) or digits not in _MOMENTS:
-        raise NotOnColumns
+        raise NotVectorizable
     unit, first, last = _MOMENTS[digits]
     numbers = _operand(number, DataTypes.BIGINT())
 
@@ -200,21 +200,21 @@ def _applied(
 
 def _plain(data_type: DataType) -> pa.DataType:
     if data_type.name not in _PLAIN:
-        raise NotOnColumns
+        raise NotVectorizable
     return arrow_type(data_type)
 
 
 def _operand(expression: Expression, wanted: DataType) -> Column:
     """An expression to be computed with, as values of a type."""
     if expression.data_type.name in FLOATS and expression.data_type.name != "DOUBLE":
-        raise NotOnColumns
+        raise NotVectorizable
     _plain(expression.data_type) if expression.data_type.name != "NULL" else None
     kind = _plain(wanted)
     if isinstance(expression, Constant) and expression.data_type.name in (*INTEGERS, "NULL"):
         scalar = pa.scalar(expression.value, kind)
         return lambda batch: scalar
     if expression.data_type.name in TEXTS and wanted.name not in TEXTS:
-        raise NotOnColumns
+        raise NotVectorizable
     operand = column(expression)
 
     def cast(batch: pa.RecordBatch) -> Any:

@@ -57,7 +57,7 @@ def may_combine(
     return True
 
 
-class Combination:
+class LocalAggregate:
     """Makes `Partial`s of columns.
 
     Args:

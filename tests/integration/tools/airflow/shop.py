@@ -10,18 +10,18 @@ from airflow.sdk import DAG
 from flowyarn_airflow.operators import FlowApplyOperator, FlowRunOperator
 from flowyarn_airflow.sensors import FlowJobSensor
 
-flow, folder = os.environ["FLOW"], os.path.dirname(__file__)
+flow, directory = os.environ["FLOW"], os.path.dirname(__file__)
 cluster = ["-m", os.environ["CLUSTER"]]
 common = {"flow": flow, "options": cluster}
 
 with DAG("shop", schedule=None, start_date=datetime.datetime(2026, 1, 1)) as dag:
-    program = f"{folder}/divide.py"
+    program = f"{directory}/divide.py"
     good = FlowRunOperator(
         task_id="good",
         program=program,
         arguments=["{{ 1 + 1 }}"],
         poll_interval=0.5,
-        flow=f"{folder}/flow",  # wants the variable, whatever it is asked
+        flow=f"{directory}/flow",  # wants the variable, whatever it is asked
         options=cluster,
         env={"SHOP": "open"},
     )
@@ -32,7 +32,7 @@ with DAG("shop", schedule=None, start_date=datetime.datetime(2026, 1, 1)) as dag
         flow=flow,
         poke_interval=0.5,
     )
-    applied = FlowApplyOperator(task_id="applied", folder=f"{folder}/jobs", **common)
+    applied = FlowApplyOperator(task_id="applied", directory=f"{directory}/jobs", **common)
     bad = FlowRunOperator(
         task_id="bad", program=program, arguments=["0"], poll_interval=0.5, **common
     )

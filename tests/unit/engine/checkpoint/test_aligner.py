@@ -43,6 +43,6 @@ class AlignerDriver:
                 return f"block {command.channel}"
             case core.Unblock():
                 return f"unblock {' '.join(map(str, command.channels))}"
-            case core.Cut():
+            case core.TakeSnapshot():
                 return f"cut {command.checkpoint_id}"
         return f"decline {command.checkpoint_id}: {command.reason}"

@@ -52,18 +52,18 @@ class CoordinatorDriver:
             case "timer":
                 return msg.TimerFired(now_ms)
             case "wanted":
-                return msg.Wanted(now_ms)
+                return msg.CheckpointRequested(now_ms)
             case "ended":
                 return msg.InputEnded(now_ms)
             case "savepoint":
                 savepoint = msg.Savepoint(name, "/s", stop=rest == "stop", drain=rest == "drain")
-                return msg.Asked(savepoint, now_ms)
+                return msg.SavepointRequested(savepoint, now_ms)
         checkpoint_id = int(name)
         match word:
-            case "folder":
-                return msg.FolderMade(checkpoint_id)
+            case "directory":
+                return msg.DirectoryCreated(checkpoint_id)
             case "cut":
-                return msg.CoordinatorCut(checkpoint_id, "c", b"splits")
+                return msg.CoordinatorSnapshot(checkpoint_id, "c", b"splits")
             case "ack":
                 return msg.Acknowledged(checkpoint_id, rest, f"state of {rest}", now_ms)
             case "declined":
@@ -79,11 +79,11 @@ class CoordinatorDriver:
                 return f"timer {command.delay_ms} ms"
             case StopTimer():
                 return "stop timer"
-            case msg.MakeFolder():
-                return f"make folder {command.checkpoint_id}"
+            case msg.MakeDirectory():
+                return f"make directory {command.checkpoint_id}"
             case msg.EndSources():
                 return f"end sources {' '.join(command.attempt_ids)}"
-            case msg.CutCoordinators():
+            case msg.SnapshotCoordinators():
                 return f"cut {' '.join(command.operator_ids)} for {command.checkpoint_id}"
             case msg.Trigger():
                 wish = command.savepoint.request_id if command.savepoint else ""
@@ -110,7 +110,7 @@ def test_who_does_not_answer_is_named() -> None:
     tasks = {str(index): f"Map ({index}/5)" for index in range(1, 6)}
     coordinator.handle(msg.Started(tasks, ("1",), {}, 0))
     coordinator.handle(msg.TimerFired(10))
-    coordinator.handle(msg.FolderMade(1))
+    coordinator.handle(msg.DirectoryCreated(1))
     coordinator.handle(msg.Acknowledged(1, "2", None, 15))
     failed = coordinator.handle(msg.TimerFired(20))[-2]
     reason = (

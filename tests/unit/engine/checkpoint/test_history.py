@@ -18,9 +18,9 @@ def test_what_a_checkpoint_waits_for_now() -> None:
     record = job.hear(msg.TimerFired(1000))
     assert record is not None
     assert record.waits_for() == "the coordinators of Files"
-    job.hear(msg.CoordinatorCut(1, "c", b""))
-    assert record.waits_for() == "its folder"
-    job.hear(msg.FolderMade(1))
+    job.hear(msg.CoordinatorSnapshot(1, "c", b""))
+    assert record.waits_for() == "its directory"
+    job.hear(msg.DirectoryCreated(1))
     assert record.waits_for() == "Source (1/1), Map (1/2), Map (2/2)"
     job.acknowledge(1, "s", "m2", "stranger", "s", at_ms=1100)
     assert record.waits_for() == "Map (1/2)"
@@ -87,8 +87,8 @@ def test_old_ones_are_forgotten_but_counted() -> None:
 
 def test_a_savepoint_stays_when_newer_checkpoints_come() -> None:
     job = WatchedJob()
-    job.hear(msg.Asked(msg.Savepoint("request", "/s"), 500), msg.FolderMade(1))
-    job.hear(msg.CoordinatorCut(1, "c", b""))
+    job.hear(msg.SavepointRequested(msg.Savepoint("request", "/s"), 500), msg.DirectoryCreated(1))
+    job.hear(msg.CoordinatorSnapshot(1, "c", b""))
     job.acknowledge(1, *TASKS, at_ms=600)
     job.hear(msg.Published(1, 700))
     job.checkpoint(2, at_ms=1500)

@@ -22,10 +22,11 @@ def test_what_is_written_is_read() -> None:
     assert read.flowyarn_version == __version__
 
 
-def test_a_checkpoint_of_the_first_version_is_read_for_ever() -> None:
+def test_checkpoint_of_a_development_version_is_rejected() -> None:
     data = bytes.fromhex("464c4f5743484b5001000000aec2fbe01a036a6f622807")
-    read = metadata.read(data, "_metadata")
-    assert (read.job_id, read.checkpoint_id) == ("job", 7)
+    with pytest.raises(StateError, match="written by a development version") as error:
+        metadata.read(data, "_metadata")
+    assert not isinstance(error.value, metadata.DamagedCheckpointError)
 
 
 def test_a_newer_version_is_refused_by_name() -> None:
@@ -34,7 +35,7 @@ def test_a_newer_version_is_refused_by_name() -> None:
     with pytest.raises(StateError, match="version 9 of the checkpoint format") as error:
         metadata.read(bytes(data), "/s/_metadata")
     assert not isinstance(error.value, metadata.DamagedCheckpointError)
-    assert error.value.detail == f"flowyarn {__version__} reads versions up to 2"
+    assert error.value.detail == f"flowyarn {__version__} reads versions up to 3"
 
 
 def test_damage_is_noticed_wherever_it_is() -> None:
@@ -50,11 +51,11 @@ def test_damage_is_noticed_wherever_it_is() -> None:
 
 
 @pytest.mark.parametrize("file", ["/etc/passwd", "../other/1.state", "hdfs://nn/1.state"])
-def test_a_savepoint_refers_to_nothing_outside_of_its_folder(
+def test_a_savepoint_refers_to_nothing_outside_of_its_directory(
     file: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(metadata, "_is_inside", lambda file: True)
         data = metadata.write(checkpoint(file))
-    with pytest.raises(StateError, match="outside of its folder"):
+    with pytest.raises(StateError, match="outside of its directory"):
         metadata.read(data, "_metadata")

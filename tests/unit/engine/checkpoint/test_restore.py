@@ -45,7 +45,7 @@ def test_each_subtask_gets_its_own_state() -> None:
     assert restore.of(source, 0) is None
     begins = restore.of(total, 1)
     assert begins is not None
-    assert (begins.checkpoint_id, begins.folder, begins.watermark) == (7, "/chk-7", 101)
+    assert (begins.checkpoint_id, begins.directory, begins.watermark) == (7, "/chk-7", 101)
     assert [share.section.file for share in begins.operators[0].shares] == ["sum-1"]
 
 

@@ -51,7 +51,7 @@ def test_subtasks_that_go_on_from_one_file_store_it_apart() -> None:
 def test_a_deposed_leader_deletes_no_shared_files(tmp_path: Path) -> None:
     first, second = (CheckpointStore(files_of(str(tmp_path)), str(tmp_path), n) for n in (1, 2))
     first.submit()
-    first.make_folder(1)
+    first.make_directory(1)
     first.publish(1, metadata.write(pb.CheckpointMetadata(checkpoint_id=1)))
     second.take_over()
     new = tmp_path / "shared" / "2.0-a"

@@ -1,4 +1,4 @@
-"""Files and store on a real disk, and on what has no folders; see checkpoint_cases."""
+"""Files and store on a real disk, and on what has no directories; see checkpoint_cases."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from flowyarn_engine.checkpoint.files import files_of
 
 @pytest.fixture(params=["disk", "memory"])
 def place(request: pytest.FixtureRequest, tmp_path: Path) -> Place:
-    folder = f"memory:/{tmp_path}" if request.param == "memory" else str(tmp_path)
-    made = Place(files_of(folder), folder)
-    made.files.make_folders(folder)
+    directory = f"memory:/{tmp_path}" if request.param == "memory" else str(tmp_path)
+    made = Place(files_of(directory), directory)
+    made.files.make_directories(directory)
     return made
 
 

@@ -32,8 +32,8 @@ class WatchedJob:
 
     def begin(self, checkpoint_id: int, at_ms: int) -> None:
         """Let a checkpoint that is due begin: all but the tasks answer."""
-        self.hear(msg.TimerFired(at_ms), msg.FolderMade(checkpoint_id))
-        self.hear(msg.CoordinatorCut(checkpoint_id, "c", b""))
+        self.hear(msg.TimerFired(at_ms), msg.DirectoryCreated(checkpoint_id))
+        self.hear(msg.CoordinatorSnapshot(checkpoint_id, "c", b""))
 
     def acknowledge(self, checkpoint_id: int, *tasks: str, at_ms: int) -> None:
         """Each task has 10 bytes of state."""
@@ -56,6 +56,6 @@ class WatchedJob:
             exactly_once=True,
             retention=ExternalizedCheckpointRetention.RETAIN_ON_CANCELLATION,
             shared=True,
-            folder="/checkpoints/job",
+            directory="/checkpoints/job",
         )
         return SimpleNamespace(history=self.history, settings=settings)

@@ -20,18 +20,18 @@ from flowyarn_engine.taskmanager.process.slot_launcher import OutputSinks, Proce
 class Launcher:
     """Has no descriptors left."""
 
-    def __init__(self, folder: Path) -> None:
-        self.tmp_dir = str(folder)
+    def __init__(self, directory: Path) -> None:
+        self.tmp_dir = str(directory)
 
-    def remove_at_end(self, folder: Path) -> None:
+    def remove_at_end(self, directory: Path) -> None:
         pass
 
     async def spawn(self, *_: Any) -> Any:
         raise OSError(errno.EMFILE, "Too many open files")
 
 
-def host(folder: Path, on_end: Any) -> JobCoordinatorHost:
-    processes = CoordinatorProcesses(cast(ProcessLauncher, Launcher(folder)), sinks)
+def host(directory: Path, on_end: Any) -> JobCoordinatorHost:
+    processes = CoordinatorProcesses(cast(ProcessLauncher, Launcher(directory)), sinks)
     return processes(pb.StartSlot(), lambda _: b"", print, on_end)
 
 
@@ -39,7 +39,7 @@ def sinks(_: pb.StartSlot) -> OutputSinks:
     return OutputSinks(to_stdout, to_stderr)
 
 
-def test_without_a_folder_it_is_refused(tmp_path: Path) -> None:
+def test_without_a_directory_it_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ClusterError, match="coordinator process cannot be started: No such file"):
         host(tmp_path / "gone", None)
 
@@ -73,8 +73,8 @@ class Process:
 class Forking(Launcher):
     """Makes such processes."""
 
-    def __init__(self, folder: Path) -> None:
-        super().__init__(folder)
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
         self.processes: list[Process] = []
 
     async def spawn(self, kind: str, start: Any, sinks: Any, on_message: Any, on_end: Any) -> Any:
@@ -85,9 +85,9 @@ class Forking(Launcher):
 def test_jobs_of_an_environment_share_a_process_unless_they_commit(tmp_path: Path) -> None:
     ends: list[tuple[str, str]] = []
 
-    def start(name: str, folder: str = "", commits: bool = False) -> JobCoordinatorHost:
+    def start(name: str, directory: str = "", commits: bool = False) -> JobCoordinatorHost:
         job = pb.JobInformation(job_id=name)
-        job.environment.working_directory = folder
+        job.environment.working_directory = directory
         told = pb.StartSlot(job=job, commits=commits)
         return coordinators(
             told, lambda _: b"", print, lambda why: ends.append((name, why.message if why else ""))
@@ -95,7 +95,7 @@ def test_jobs_of_an_environment_share_a_process_unless_they_commit(tmp_path: Pat
 
     async def check() -> None:
         first, second = start("first"), start("second")
-        start("elsewhere", folder="/other")
+        start("elsewhere", directory="/other")
         committing = start("committing", commits=True)
         await asyncio.sleep(0)
         shared, _, alone = launcher.processes

@@ -101,8 +101,8 @@ class Host:
         self.runner.deliver(pb.ToSlot(operator_event=event))
 
     def cut(self, checkpoint_id: int, *operators: str) -> None:
-        cut = pb.CutCoordinators(checkpoint_id=checkpoint_id, operator_ids=operators)
-        self.runner.deliver(pb.ToSlot(cut_coordinators=cut))
+        cut = pb.SnapshotCoordinators(checkpoint_id=checkpoint_id, operator_ids=operators)
+        self.runner.deliver(pb.ToSlot(snapshot_coordinators=cut))
 
     def commit(self, checkpoint_id: int, **committables: list[bytes]) -> None:
         operators = [

@@ -234,7 +234,7 @@ def test_the_end_of_a_job_with_checkpoints():
 class Collecting(Into):
     holds_back = True
 
-    def hold_back(self, committables, checkpoint_id):
+    def defer_commit(self, committables, checkpoint_id):
         return [one > str(checkpoint_id) for one in committables]
 
 

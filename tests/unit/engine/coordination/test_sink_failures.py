@@ -20,16 +20,16 @@ from flowyarn.testing.sinks import SinkRun
 RECORDS = 100
 
 
-def to_parts(folder: Path, rng: Random) -> Sink:
+def to_parts(directory: Path, rng: Random) -> Sink:
     size, age_ms = rng.choice((1, 20, 10_000)), rng.choice((30, 10_000))
-    builder = FileSink.for_row_format(str(folder / "out"), Encoder.simple_string_encoder())
+    builder = FileSink.for_row_format(str(directory / "out"), Encoder.simple_string_encoder())
     builder.with_rolling_policy(RollingPolicy.default_rolling_policy(size, age_ms, age_ms))
     builder.with_bucket_assigner(BucketAssigner.base_path_bucket_assigner())
     return builder.build()
 
 
-def to_text(folder: Path, rng: Random) -> Sink:
-    return TextFileSink(str(folder / "out"), overwrite=rng.random() < 0.5)
+def to_text(directory: Path, rng: Random) -> Sink:
+    return TextFileSink(str(directory / "out"), overwrite=rng.random() < 0.5)
 
 
 @pytest.mark.parametrize("seed", range(5))

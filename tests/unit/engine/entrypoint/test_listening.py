@@ -74,4 +74,4 @@ def test_a_socket_replaces_what_was_left_and_goes(tmp_path: Path) -> None:
         pytest.raises(ClusterError, match="there can be no socket"),
         listening.unix_socket(tmp_path / "none" / "a.sock"),
     ):
-        pytest.fail("there is no such folder")
+        pytest.fail("there is no such directory")

@@ -25,26 +25,26 @@ from tests.unit.engine.jobmanager.graphs import graph
 JOB = "0123456789abcdef" * 2
 
 
-def job_zip(folder: Path, collects: bool = False) -> Path:
+def job_zip(directory: Path, collects: bool = False) -> Path:
     job_graph = graph("source", JOB)
     if collects:
         job_graph.vertices[0].operators.add(id="collect", kind=COLLECT_KIND)
-    with zipfile.ZipFile(folder / "job.zip", "w") as archive:
+    with zipfile.ZipFile(directory / "job.zip", "w") as archive:
         archive.writestr("job_graph", job_graph.SerializeToString())
-    return folder / "job.zip"
+    return directory / "job.zip"
 
 
 class Run:
     """A JobManager without TaskManagers that lives for one job."""
 
     def __init__(
-        self, folder: Path, attached: bool, slot_timeout: str, collects: bool = False
+        self, directory: Path, attached: bool, slot_timeout: str, collects: bool = False
     ) -> None:
         configuration = Configuration({"slot.request.timeout": slot_timeout})
         self.job_manager = JobManager(configuration, SystemClock(), epoch="1-x")
         self.job_manager.start()
         self.kept: list[JobView] = []
-        mode = self.mode = PerJob(job_zip(folder, collects), attached)
+        mode = self.mode = PerJob(job_zip(directory, collects), attached)
         assert mode.job_id == JOB
         self.work = asyncio.ensure_future(mode.run(self.job_manager, "", self._keep))
 
@@ -96,7 +96,7 @@ def test_per_job_cluster_waits_until_client_has_result(tmp_path: Path, collects:
 def test_a_client_that_does_not_come_is_not_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(modes, "CLIENT_PATIENCE_S", 0.02)
+    monkeypatch.setattr(modes, "CLIENT_RETRY_TIMEOUT_S", 0.02)
 
     async def scenario() -> Outcome:
         run = Run(tmp_path, attached=True, slot_timeout="10 ms")
@@ -187,7 +187,7 @@ def test_a_later_attempt_ends_as_the_earlier_programs_did(status: str) -> None:
     assert modes.outcome_of_result(kept) == outcome
 
 
-async def attempt(folder: Path, store: Path, ends: bool) -> Outcome | None:
+async def attempt(directory: Path, store: Path, ends: bool) -> Outcome | None:
     """An attempt of an application of one job, which is killed unless the job is to end."""
     kept = await take_over(str(store))
     timeout = {"slot.request.timeout": "10 ms" if ends else "1 h"}
@@ -198,7 +198,7 @@ async def attempt(folder: Path, store: Path, ends: bool) -> Outcome | None:
     async def keep(job: JobView) -> None:
         assert job.restarts == kept.epoch - 1
 
-    work = asyncio.ensure_future(PerJob(job_zip(folder), False).run(job_manager, "", keep))
+    work = asyncio.ensure_future(PerJob(job_zip(directory), False).run(job_manager, "", keep))
     if ends:
         outcome = await work
     else:

@@ -126,8 +126,8 @@ def test_full_log_files_are_kept_up_to_a_number(
 ) -> None:
     monkeypatch.setenv("FLOW_LOG_FILE", str(tmp_path / "x.log"))
     logging.getLogger().handlers.clear()  # pytest's; a process has none
-    folder = Path(__file__).parents[4] / "conf" if with_settings else tmp_path
-    process.configure_logging(Configuration({"env.log.max": "2"}), "jobmanager", str(folder))
+    directory = Path(__file__).parents[4] / "conf" if with_settings else tmp_path
+    process.configure_logging(Configuration({"env.log.max": "2"}), "jobmanager", str(directory))
     (handler,) = logging.getLogger().handlers
     assert isinstance(handler, log_handlers.RotatingFileHandler)
     assert (handler.file.bytes_max, handler.file.backups) == (log_handlers.LOG_BYTES_MAX, 2)
@@ -149,13 +149,13 @@ def test_a_record_is_one_record(
 ) -> None:
     monkeypatch.setenv("FLOW_LOG_FILE", str(tmp_path / "x.log"))
     logging.getLogger().handlers.clear()  # pytest's; a process has none
-    folder = Path(__file__).parents[4] / "conf" if with_settings else tmp_path
-    process.configure_logging(Configuration(), "jobmanager", str(folder))
+    directory = Path(__file__).parents[4] / "conf" if with_settings else tmp_path
+    process.configure_logging(Configuration(), "jobmanager", str(directory))
     logging.getLogger("x").warning("a\x1b[2J\nb")
     assert (tmp_path / "x.log").read_text().endswith("- a\\x1b[2J\n    b\n")
 
 
-def test_a_log_folder_has_a_file_for_each_process(tmp_path: Path) -> None:
+def test_a_log_directory_has_a_file_for_each_process(tmp_path: Path) -> None:
     path = process.log_file(Configuration({"env.log.dir": str(tmp_path)}), "taskmanager")
     assert path is not None
     assert path.parent == tmp_path

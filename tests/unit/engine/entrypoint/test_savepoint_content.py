@@ -18,7 +18,7 @@ from flowyarn_engine.state.snapshot import items_piece, read_index, write_snapsh
 from tests.unit.engine.jobmanager.graphs import graph
 
 
-def begins_with(folder: Path, state: bytes) -> JobGraph:
+def begins_with(directory: Path, state: bytes) -> JobGraph:
     """A job that starts from a savepoint with that pickle in the state of its operator."""
     job = graph("source")
     [operator] = job.vertices[0].operators
@@ -31,9 +31,9 @@ def begins_with(folder: Path, state: bytes) -> JobGraph:
     for section in read_index(file):
         part.sections.append(sections.to_message(section))
         part.sections[-1].offset, part.sections[-1].file = section.offset, "a.state"
-    (folder / "a.state").write_bytes(file.getvalue())
-    (folder / "_metadata").write_bytes(metadata.write(content))
-    job.savepoint_path = str(folder)
+    (directory / "a.state").write_bytes(file.getvalue())
+    (directory / "_metadata").write_bytes(metadata.write(content))
+    job.savepoint_path = str(directory)
     return job
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from flowyarn.common.time import Time
-from flowyarn.config.options import COLUMN_FUNCTIONS
+from flowyarn.config.options import VECTORIZATION
 from flowyarn.datastream import AggregateFunction, MapFunction, WindowFunction
 from flowyarn.datastream.arguments import selector_key
 from flowyarn.datastream.operator_specs import (
@@ -86,5 +86,5 @@ def test_facts(spec: OperatorSpec, facts: dict[str, Any]) -> None:
 
 
 def test_functions_are_no_expressions_where_all_are_to_be_called() -> None:
-    facts = facts_of(FilterSpec(function=warm), (None,), {COLUMN_FUNCTIONS.key: "false"})
+    facts = facts_of(FilterSpec(function=warm), (None,), {VECTORIZATION.key: "false"})
     assert facts == FunctionFacts(only_reads=True, fields_read=frozenset({"temp"}))

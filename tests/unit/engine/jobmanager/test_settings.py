@@ -7,7 +7,11 @@ import pytest
 from flowyarn.common.configuration import Configuration
 from flowyarn.errors import ConfigurationError
 from flowyarn_engine.graph import job_graph_pb2 as graph_pb
-from flowyarn_engine.jobmanager.jobmaster.restart_strategy import GiveUp, Restart, TaskFailed
+from flowyarn_engine.jobmanager.jobmaster.restart_strategy import (
+    Restart,
+    RestartLimitReached,
+    TaskFailed,
+)
 from flowyarn_engine.jobmanager.settings import restart_strategy, settings
 
 
@@ -49,4 +53,4 @@ def test_the_job_says_how_it_restarts_and_else_the_cluster(
     strategy = restart_strategy(Configuration(cluster), graph, Random(1))
     decisions = [strategy.handle(TaskFailed(at)) for at in range(3)]
     assert [one.delay_ms for one in decisions if isinstance(one, Restart)] == delays
-    assert len(delays) == 3 or isinstance(decisions[len(delays)], GiveUp)
+    assert len(delays) == 3 or isinstance(decisions[len(delays)], RestartLimitReached)

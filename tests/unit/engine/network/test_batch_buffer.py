@@ -22,9 +22,9 @@ from flowyarn_engine.network.buffer_debloater import ROWS_MAX
 TYPE = Types.ROW_NAMED(["a"], [Types.LONG()])
 
 
-def rows(*values: Any, stamps: list[int] | None = None, marks: Any = ()) -> RecordBatch:
+def rows(*values: Any, stamps: list[int] | None = None, watermarks: Any = ()) -> RecordBatch:
     timestamps = None if stamps is None else array("q", stamps)
-    return RecordBatch(list(values), None, timestamps, None, None, marks)
+    return RecordBatch(list(values), None, timestamps, None, None, watermarks)
 
 
 def columns(*values: int) -> RecordBatch:
@@ -89,11 +89,11 @@ def test_large_columns_are_not_copied_to_join_others() -> None:
 
 def test_marks_move_with_their_records() -> None:
     buffer = BatchBuffer()
-    buffer.add(rows(1, 2, marks=((1, 100),)), ROWS_MAX)
+    buffer.add(rows(1, 2, watermarks=((1, 100),)), ROWS_MAX)
     # The last one is behind all records.
-    buffer.add(rows(3, 4, marks=((0, 200), (2, 300))), ROWS_MAX)
+    buffer.add(rows(3, 4, watermarks=((0, 200), (2, 300))), ROWS_MAX)
     (batch,), mark = buffer.take()
-    assert batch.marks == ((1, 100), (2, 200))
+    assert batch.watermarks == ((1, 100), (2, 200))
     assert mark == 300
 
 
@@ -103,7 +103,7 @@ def test_a_mark_behind_a_batch_stands_before_the_next() -> None:
     assert buffer
     buffer.add(rows(1), ROWS_MAX)
     (batch,), mark = buffer.take()
-    assert batch.marks == ((0, 50),) and mark is None
+    assert batch.watermarks == ((0, 50),) and mark is None
 
 
 @pytest.mark.parametrize(

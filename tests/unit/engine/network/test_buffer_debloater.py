@@ -2,11 +2,11 @@ from __future__ import annotations
 
 import pytest
 
-from flowyarn_engine.network.buffer_debloater import HELD_S, ROWS_MAX, SHARE_S_MIN, Pace
+from flowyarn_engine.network.buffer_debloater import HELD_S, ROWS_MAX, SHARE_S_MIN, BufferDebloater
 
 
-def pace_of(channels: int, *calls: tuple[int, float]) -> Pace:
-    pace = Pace(channels)
+def pace_of(channels: int, *calls: tuple[int, float]) -> BufferDebloater:
+    pace = BufferDebloater(channels)
     for rows, seconds in calls:
         pace.took(rows, seconds)
     return pace

@@ -9,11 +9,11 @@ import pytest
 
 from flowyarn.common import Types
 from flowyarn.records.batch import RecordBatch
-from flowyarn_engine.network.buffer_debloater import Pace
+from flowyarn_engine.network.buffer_debloater import BufferDebloater
 from flowyarn_engine.network.channels import LOCAL_ROWS_MAX, LocalChannel, Outgoing, ignore
 from flowyarn_engine.network.elements import Watermark
 
-QUICK = Pace(1)
+QUICK = BufferDebloater(1)
 QUICK.took(1_000_000, 0.001)
 
 
@@ -45,7 +45,7 @@ def columns(*values: int) -> RecordBatch:
 def test_a_local_channel_holds_what_its_task_takes_soon(
     batch: Callable[[int], RecordBatch],
 ) -> None:
-    pace = Pace(1)
+    pace = BufferDebloater(1)
     channel = LocalChannel(1 << 20, pace, ignore)
     assert not channel.send(Outgoing(batch(1), shared=False)), "nothing is known yet"
     channel.take()

@@ -11,7 +11,7 @@ import pytest
 from flowyarn.common.time import NO_TIMESTAMP
 from flowyarn.common.typeinfo import Types
 from flowyarn.errors import ClusterError, SerializationError
-from flowyarn.records.batch import KeyNumbers, RecordBatch
+from flowyarn.records.batch import KeyIds, RecordBatch
 from flowyarn_engine.network import codec
 from flowyarn_engine.network.codec import Decoder, Encoder, Frame
 from flowyarn_engine.network.elements import (
@@ -81,7 +81,7 @@ def test_rows_with_all_that_stands_beside_them() -> None:
     )
     (received,) = Link().send(batch)
     assert received.rows() == batch.rows() and received.keys == batch.keys
-    assert received.timestamps == batch.timestamps and received.marks == batch.marks
+    assert received.timestamps == batch.timestamps and received.watermarks == batch.watermarks
 
 
 def test_a_key_that_is_a_field_stays_that_very_object() -> None:
@@ -110,7 +110,7 @@ def test_columns_keep_timestamps_and_marks_and_nulls() -> None:
     sent = sent.with_timestamps(sent.timestamps, ((1, 77),))
     (received,) = Link().send(sent.slice(1, 2).with_timestamps(array("q", [2, 3]), ((1, 77),)))
     assert received.columns().to_pydict() == {"k": [None, "c"], "v": [None, 3]}
-    assert received.timestamps == array("q", [2, 3]) and received.marks == ((1, 77),)
+    assert received.timestamps == array("q", [2, 3]) and received.watermarks == ((1, 77),)
 
 
 def test_numbers_of_keys_tell_by_whom_they_were_given() -> None:
@@ -118,7 +118,7 @@ def test_numbers_of_keys_tell_by_whom_they_were_given() -> None:
     given = []
     for index, values in (("x", "ab"), ("x", "abb"), ("y", "b")):
         batch = columns(*[(value, 1) for value in values])
-        batch.key_numbers = KeyNumbers(index, np.array([ord(one) for one in values], np.int32))
+        batch.key_numbers = KeyIds(index, np.array([ord(one) for one in values], np.int32))
         (received,) = link.send(batch)
         assert received.rows() == batch.rows()
         assert received.key_numbers.numbers.tolist() == [ord(one) for one in values]
@@ -196,12 +196,12 @@ def test_large_batches_are_cut_with_all_that_belongs_to_them() -> None:
     assert len(received) > 2
     assert [row for one in received for row in one.rows()] == batch.rows()
     assert [key for one in received for key in one.keys] == batch.keys
-    offset, marks = 0, []
+    offset, watermarks = 0, []
     for one in received:
-        marks += [(offset + at, stamp) for at, stamp in one.marks]
+        watermarks += [(offset + at, stamp) for at, stamp in one.watermarks]
         assert list(one.timestamps) == one.rows()
         offset += len(one)
-    assert tuple(marks) == batch.marks
+    assert tuple(watermarks) == batch.watermarks
 
 
 def test_wide_rows_make_smaller_frames() -> None:

@@ -19,7 +19,7 @@ from flowyarn.common import Types
 from flowyarn.errors import FlowyarnError
 from flowyarn.records.batch import RecordBatch
 from flowyarn_engine.network import codec
-from flowyarn_engine.network.buffer_debloater import Pace
+from flowyarn_engine.network.buffer_debloater import BufferDebloater
 from flowyarn_engine.network.channels import Outgoing
 from flowyarn_engine.network.connection import STAGING_BYTES, Connection, RemoteChannel, RemoteSink
 from flowyarn_engine.network.elements import Barrier, Watermark
@@ -28,7 +28,7 @@ from flowyarn_engine.network.io_loop import IoLoop
 from flowyarn_engine.network.shared_memory import BLOCKS, LentBlocks
 
 CREDIT = 64 * 1024
-QUICK = Pace(1)
+QUICK = BufferDebloater(1)
 QUICK.took(1_000_000, 0.001)
 TYPE = Types.ROW_NAMED(["a"], [Types.LONG()])
 

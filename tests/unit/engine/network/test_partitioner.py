@@ -251,7 +251,7 @@ def test_timestamps_and_marks_stay_with_their_records(
         positions = [int(row[0]) for row in share.rows()]
         assert list(share.timestamps or ()) == positions == sorted(positions)
         # Each mark stands behind exactly those of the share that stood before it in the batch.
-        assert share.marks == tuple(
+        assert share.watermarks == tuple(
             (sum(at < offset for at in positions), timestamp) for offset, timestamp in marks
         )
 

@@ -183,7 +183,7 @@ def test_control_elements_stand_behind_all_records_on_every_channel() -> None:
 
 def test_marks_reach_channels_that_get_no_record() -> None:
     fixture = Fixture(3).attach()
-    marked = RecordBatch([1, 2], None, marks=((1, 100), (2, 200)))
+    marked = RecordBatch([1, 2], None, watermarks=((1, 100), (2, 200)))
     fixture.partition.emit(marked)
     fixture.partition.flush()
     assert [sink.records() for sink in fixture.sinks] == [
@@ -192,7 +192,7 @@ def test_marks_reach_channels_that_get_no_record() -> None:
         [Watermark(200)],
     ]
     (first,) = (e for e in fixture.sinks[1].sent if isinstance(e, RecordBatch))
-    assert first.marks == ((0, 100),)
+    assert first.watermarks == ((0, 100),)
 
 
 def test_empty_batches_are_dropped() -> None:

@@ -35,11 +35,14 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 @pytest.fixture(scope="module", autouse=True)
 def _state_backend(request: pytest.FixtureRequest) -> Iterator[None]:
     options = {"state.backend.type": getattr(request, "param", "hashmap")}
-    # In memory: a database syncs its folder when it is made, and examples make thousands.
+    # In memory: a database syncs its directory when it is made, and examples make thousands.
     memory = "/dev/shm" if os.path.isdir("/dev/shm") else None
-    with tempfile.TemporaryDirectory(dir=memory) as folder, pytest.MonkeyPatch.context() as patch:
-        options["state.backend.rocksdb.localdir"] = folder
+    with (
+        tempfile.TemporaryDirectory(dir=memory) as directory,
+        pytest.MonkeyPatch.context() as patch,
+    ):
+        options["state.backend.rocksdb.localdir"] = directory
         patch.setattr(OperatorHarness, "default_configuration", options)
         yield
         gc.collect()  # harnesses that a test did not close
-        assert not os.listdir(folder), "databases are removed with their operators"
+        assert not os.listdir(directory), "databases are removed with their operators"

@@ -45,11 +45,11 @@ class BufferingSink(SinkFunction, CheckpointedFunction):
 def test_a_sink_that_buffers():
     WRITTEN.clear()
     with OperatorHarness(LegacySinkSpec(function=BufferingSink(3))) as harness:
-        harness.feed(1, 2, 3, 4)
+        harness.process_elements(1, 2, 3, 4)
         kept = harness.snapshot()
-        harness.feed(5)
-        harness.take_over(kept)
-        harness.feed(6, 7)
+        harness.process_elements(5)
+        harness.restore(kept)
+        harness.process_elements(6, 7)
     assert WRITTEN == [1, 2, 3, 4, 6, 7]
 
 
@@ -81,7 +81,7 @@ def test_a_source_that_counts():
             status = harness.chain.poll(1024)
             polls += 1
             if polls % 3 == 0 and status != PollStatus.END:
-                harness.take_over(harness.snapshot())
+                harness.restore(harness.snapshot())
         assert harness.records == list(range(50_000))
 
 
@@ -100,7 +100,7 @@ def test_who_listens_is_told_of_checkpoints():
     with OperatorHarness(MapSpec(function=Told())) as harness:
         harness.snapshot()
         harness.notify_complete()
-        harness.one("x")
+        harness.process_element("x")
         assert harness.records == [[1]]
 
 
@@ -122,7 +122,7 @@ class Largest(ProcessFunction, CheckpointedFunction):
 
 def test_union_state_of_a_process_function():
     with OperatorHarness.process(Largest()) as harness:
-        harness.feed(3, 1)
-        harness.take_over(harness.snapshot())
-        harness.feed(2, 5)
+        harness.process_elements(3, 1)
+        harness.restore(harness.snapshot())
+        harness.process_elements(2, 5)
         assert harness.records == [3, 3, 3, 5]

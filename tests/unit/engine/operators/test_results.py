@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-import late_habits
+import late_data_idioms
 import pytest
-from late_habits import RECORDS
+from late_data_idioms import RECORDS
 
 from flowyarn.common.time import Time
 from flowyarn.common.typeinfo import Types
@@ -106,21 +106,21 @@ def test_state_that_was_given_may_change(backend) -> None:
     with OperatorHarness.keyed_process(
         History(), lambda value: value % 10, configuration=options
     ) as harness:
-        harness.feed(*range(100))
+        harness.process_elements(*range(100))
         lengths = [len(history) for _, history in harness.records]
         assert lengths == [1 + n // 10 for n in range(100)]
 
 
 def test_records_stay_as_they_were_given() -> None:
     with OperatorHarness.process(Counted()) as harness:
-        harness.feed(*"abc")
+        harness.process_elements(*"abc")
         assert harness.records == [Row(count=1), Row(count=2), Row(count=3)]
     with OperatorHarness(FlatMapSpec(function=Growing()), keys=(None,)) as harness:
-        harness.one("a")
+        harness.process_element("a")
         assert harness.records == [[0], [0, 1], [0, 1, 2]]
     with OperatorHarness(MapSpec(function=kept_list()), keys=(None,)) as harness:
-        harness.feed(1, 2)
-        harness.feed(3)
+        harness.process_elements(1, 2)
+        harness.process_elements(3)
         assert harness.records == [[1], [1, 2], [1, 2, 3]]
 
 
@@ -134,10 +134,10 @@ _STEPS = (
 @pytest.mark.parametrize("step", _STEPS)
 def test_functions_may_begin_to_change_what_they_gave_at_any_time(step: str) -> None:
     env = StreamExecutionEnvironment.get_execution_environment()
-    stream = getattr(late_habits, step)(env.from_collection([0]))
+    stream = getattr(late_data_idioms, step)(env.from_collection([0]))
     with OperatorHarness.of(stream) as harness:
-        harness.feed(*range(RECORDS), timestamps=range(RECORDS))
-        harness.end()
+        harness.process_elements(*range(RECORDS), timestamps=range(RECORDS))
+        harness.end_input()
         assert sorted(record[0] for record in harness.records) == list(range(RECORDS))
 
 
@@ -148,7 +148,7 @@ def test_the_next_function_may_change_a_record_that_is_in_state() -> None:
 
     specs = KeyedProcessSpec(function=Last()), MapSpec(function=negative)
     with OperatorHarness(*specs, keys=(lambda value: 0,)) as harness:
-        harness.feed(*({"n": n} for n in range(1, 31)))
+        harness.process_elements(*({"n": n} for n in range(1, 31)))
         assert [one["before"] for one in harness.records] == [1, *range(1, 30)]
 
 
@@ -161,11 +161,11 @@ def test_lambdas_that_share_parts_of_records_do_no_harm() -> None:
 
     specs = FlatMapSpec(function=lambda row: [(0, row), (1, row)]), MapSpec(function=grow)
     with OperatorHarness(*specs) as harness:
-        harness.one([5])
+        harness.process_element([5])
         assert harness.records == [(0, [5, 1]), (1, [5, 1])]
     specs = ReduceSpec(function=lambda a, b: (a[0], a[1])), MapSpec(function=grow)
     with OperatorHarness(*specs, keys=(lambda value: value[0],)) as harness:
-        harness.feed((0, [5]), (0, [6]), (0, [7]))
+        harness.process_elements((0, [5]), (0, [6]), (0, [7]))
         assert harness.records == [(0, [5, 1])] * 3
 
 
@@ -184,7 +184,7 @@ def test_a_filter_copies_nothing_that_it_drops() -> None:
         passes = (lambda row: row[0] > 8) if only_read else (lambda row, least=8: row[0] > least)
         with OperatorHarness(FilterSpec(function=passes)) as harness:
             rows = [(n, Counting()) for n in range(10)]
-            harness.feed_batch(RecordBatch(rows, None, private=not only_read))
+            harness.process_batch(RecordBatch(rows, None, private=not only_read))
             # The harness copies what was emitted, to see whether it changes.
             assert len(harness.records) == 1 and Counting.copies <= 3
         Counting.copies = 0
@@ -195,7 +195,7 @@ def test_nothing_is_copied_for_who_promises_to_change_nothing() -> None:
     for options, is_same in (({}, False), (REUSE, True)):
         steps = [MapSpec(function=lambda value, more=1: value)] * 2
         with OperatorHarness(*steps, configuration=options) as harness:
-            harness.one(record)
+            harness.process_element(record)
             assert (harness.records[0] is record) is is_same
 
 
@@ -210,14 +210,14 @@ def test_the_harness_finds_who_breaks_that_promise() -> None:
     ):
         harness = OperatorHarness(MapSpec(function=function), configuration=REUSE)
         with pytest.raises(AssertionError, match=told), harness:
-            harness.feed(record, record)
+            harness.process_elements(record, record)
 
 
 def test_one_record_where_several_are_expected_is_told() -> None:
     for function in (lambda value: value, lambda value, more=1: value):
         with OperatorHarness(FlatMapSpec(function=function)) as harness:
             with pytest.raises(ProgramError, match="5, which is no list") as failed:
-                harness.feed(5)
+                harness.process_elements(5)
             assert "yield" in str(failed.value.hint)
 
 
@@ -232,8 +232,8 @@ def test_so_it_is_of_windows(trigger) -> None:
     )
     harness = OperatorHarness(spec, keys=(lambda value: 0,)).open()
     with pytest.raises(ProgramError, match="5, which is no list"):
-        harness.one(5, 0)
-        harness.watermark(1000)
+        harness.process_element(5, 0)
+        harness.process_watermark(1000)
 
 
 class Passing(KeyedProcessFunction):

@@ -76,10 +76,10 @@ class Told(KeyedProcessFunction):
 
 def test_records_come_key_by_key_and_by_time() -> None:
     with OperatorHarness.keyed_process(Told(), first, batch=True) as harness:
-        harness.feed(("b", 1), ("a", 2), ("b", 3), timestamps=[30, 20, None])
-        harness.feed(("a", 4), ("a", 5), timestamps=[10, 20])
+        harness.process_elements(("b", 1), ("a", 2), ("b", 3), timestamps=[30, 20, None])
+        harness.process_elements(("a", 4), ("a", 5), timestamps=[10, 20])
         assert harness.records == [], "nothing before all is there"
-        harness.end()
+        harness.end_input()
     assert harness.records == [
         ("a", 4, 10, 1),
         ("a", 2, 20, 2),
@@ -92,10 +92,10 @@ def test_records_come_key_by_key_and_by_time() -> None:
 
 def test_a_batch_may_hold_watermarks_only() -> None:
     with OperatorHarness.keyed_process(Told(), first, batch=True) as harness:
-        harness.feed_batch(RecordBatch([], None, marks=((0, 5),)))
-        harness.feed_batch(RecordBatch([("a", 1)], None, marks=((1, 7),)))
+        harness.process_batch(RecordBatch([], None, watermarks=((0, 5),)))
+        harness.process_batch(RecordBatch([("a", 1)], None, watermarks=((1, 7),)))
         assert harness.watermarks == []
-        harness.end()
+        harness.end_input()
     assert harness.records == [("a", 1, None, 1)]
     assert harness.watermarks == [MAX_WATERMARK]
 
@@ -121,8 +121,8 @@ def test_a_keys_timers_fire_and_its_state_is_forgotten_before_the_next_key() -> 
             yield ctx.get_current_key(), timestamp, ctx.time_domain().name, self.seen.value()
 
     with OperatorHarness.keyed_process(Timers(), lambda r: r, batch=True) as harness:
-        harness.feed("b", "a", "a")
-        harness.end()
+        harness.process_elements("b", "a", "a")
+        harness.end_input()
         (table,) = harness.chain.operators["0" * 32].keyed_backend()._tables.values()
         assert list(table.entries) == ["a", "b"], "what a piece of records had, and no more"
     of_a = [("a", 10, "EVENT_TIME", "a"), ("a", 20, "EVENT_TIME", "a")]
@@ -133,8 +133,8 @@ def test_a_keys_timers_fire_and_its_state_is_forgotten_before_the_next_key() -> 
 
 def test_state_of_earlier_keys_is_not_kept() -> None:
     with OperatorHarness.keyed_process(Told(), first, batch=True) as harness:
-        harness.feed(*((key, 0) for key in range(5000)))
-        harness.end()
+        harness.process_elements(*((key, 0) for key in range(5000)))
+        harness.end_input()
         (table,) = harness.chain.operators["0" * 32].keyed_backend()._tables.values()
         assert 0 < len(table.entries) <= 1024
     assert len(harness.records) == 5000
@@ -153,8 +153,8 @@ def test_operator_state_is_that_of_all_keys() -> None:
             yield list(self.keys.get())
 
     with OperatorHarness.keyed_process(Kept(), lambda r: r, batch=True) as harness:
-        harness.feed("b", "a")
-        harness.end()
+        harness.process_elements("b", "a")
+        harness.end_input()
     assert harness.records == [["a"], ["a", "b"]]
 
 
@@ -224,13 +224,13 @@ def test_both_inputs_are_one_sequence_by_key(records, memory, seed) -> None:
             ):
                 end += 1
             cut = records[start:end]
-            harness.feed(
+            harness.process_elements(
                 *((key, value) for _, key, value, _ in cut),
                 timestamps=[time for *_, time in cut],
                 input=cut[0][0],
             )
             start = end
-        harness.end()
+        harness.end_input()
     assert harness.records == model(records)
 
 
@@ -241,10 +241,10 @@ def test_many_runs_on_disk_are_merged() -> None:
     options = {"execution.sorted-inputs.memory": "64kb"}
     with OperatorHarness.keyed_process(Told(), first, batch=True, configuration=options) as harness:
         for at in range(0, len(records), 500):
-            harness.feed(*records[at : at + 500], timestamps=stamps[at : at + 500])
+            harness.process_elements(*records[at : at + 500], timestamps=stamps[at : at + 500])
         order = harness.chain.operators["0" * 32].sorted_input
         assert len(order.runs) > 10
-        harness.end()
+        harness.end_input()
         file = order.runs._file
     assert file.closed
     ordered = sorted(
@@ -253,22 +253,22 @@ def test_many_runs_on_disk_are_merged() -> None:
     assert [one[:3] for one in harness.records] == [(*record, time) for record, time in ordered]
 
 
-def test_a_folder_that_cannot_be_written_is_named() -> None:
+def test_a_directory_that_cannot_be_written_is_named() -> None:
     options = {**NO_MEMORY, "io.tmp.dirs": "/nowhere,/tmp"}
     with (
         pytest.raises(OutputError, match="'KeyedProcess' could not be kept in /nowhere"),
         OperatorHarness.keyed_process(Told(), first, batch=True, configuration=options) as harness,
     ):
-        harness.feed(("a", 1))
+        harness.process_elements(("a", 1))
 
 
 def test_nan_is_one_key_from_disk_too() -> None:
     with OperatorHarness.keyed_process(
         Told(), first, batch=True, configuration=NO_MEMORY
     ) as harness:
-        harness.feed((float("nan"), 1), (1.0, 2))
-        harness.feed((float("nan"), 3), (1, 4))
-        harness.end()
+        harness.process_elements((float("nan"), 1), (1.0, 2))
+        harness.process_elements((float("nan"), 3), (1, 4))
+        harness.end_input()
     assert [(one[1], one[-1]) for one in harness.records] in (
         [(1, 1), (3, 2), (2, 1), (4, 2)],
         [(2, 1), (4, 2), (1, 1), (3, 2)],
@@ -281,8 +281,8 @@ def test_windows_of_a_key_that_is_nan_go_on_from_piece_to_piece() -> None:
 
     windows = WindowSpec(assigner=CountTumblingWindowAssigner(10), aggregation=add)
     with in_batch_mode(windows) as harness:
-        harness.feed(*[(float("nan"), 1)] * 30)
-        harness.end()
+        harness.process_elements(*[(float("nan"), 1)] * 30)
+        harness.end_input()
         assert [count for _, count in harness.records] == [10, 10, 10]
 
 
@@ -297,11 +297,11 @@ def test_the_broadcast_side_comes_first() -> None:
             ctx.get_broadcast_state(descriptor).put("rule", value)
 
     with OperatorHarness.broadcast_process(Rules(), [descriptor], key=first, batch=True) as harness:
-        harness.feed("b1", "a1", input=0)
-        harness.one(7, input=1)
-        harness.feed("b2", input=0)
-        harness.one(8, input=1)
-        harness.end()
+        harness.process_elements("b1", "a1", input=0)
+        harness.process_element(7, input=1)
+        harness.process_elements("b2", input=0)
+        harness.process_element(8, input=1)
+        harness.end_input()
     assert harness.records == [("a1", 8), ("b1", 8), ("b2", 8)]
 
 
@@ -317,7 +317,7 @@ def test_the_broadcast_side_finds_no_keyed_state() -> None:
 
     harness = OperatorHarness.broadcast_process(Applies(), [descriptor], key=first, batch=True)
     with pytest.raises(StateError, match="in BATCH mode"), harness:
-        harness.one("x", input=1)
+        harness.process_element("x", input=1)
 
 
 def test_a_window_has_its_records_by_time() -> None:
@@ -335,9 +335,11 @@ def test_a_window_has_its_records_by_time() -> None:
         EventTimeSessionWindows.with_gap(Time.milliseconds(4)),
     ):
         with in_batch_mode(WindowSpec(assigner=assigner, function=Both())) as harness:
-            harness.feed(("b", 1), ("a", 2), ("a", 3), ("a", 4), timestamps=[0, 12, 3, 10])
-            harness.feed(("a", 5), ("b", 6), timestamps=[0, 20])
-            harness.end()
+            harness.process_elements(
+                ("b", 1), ("a", 2), ("a", 3), ("a", 4), timestamps=[0, 12, 3, 10]
+            )
+            harness.process_elements(("a", 5), ("b", 6), timestamps=[0, 20])
+            harness.end_input()
         starts = [0, 10, 0, 20]
         contents = [[5, 3], [4, 2], [1], [6]]
         assert harness.records == [
@@ -354,9 +356,9 @@ def test_a_window_reduces_its_records_by_time() -> None:
         aggregation=lambda a, b: (*a, b[1]),
     )
     with in_batch_mode(spec) as harness:
-        harness.feed(("b", 1), ("a", 2), ("a", 3), ("a", 4), timestamps=[0, 12, 3, 10])
-        harness.feed(("a", 5), ("b", 6), timestamps=[0, 20])
-        harness.end()
+        harness.process_elements(("b", 1), ("a", 2), ("a", 3), ("a", 4), timestamps=[0, 12, 3, 10])
+        harness.process_elements(("a", 5), ("b", 6), timestamps=[0, 20])
+        harness.end_input()
     assert harness.records == [("a", 5, 3), ("b", 1), ("a", 4, 2), ("b", 6)]
 
 
@@ -365,8 +367,8 @@ def test_windows_of_so_many_records_are_filled_by_time() -> None:
         assigner=CountTumblingWindowAssigner.of(2), aggregation=lambda a, b: (*a, b[1])
     )
     with in_batch_mode(spec) as harness:
-        harness.feed(("a", 1), ("a", 2), ("a", 3), ("a", 4), timestamps=[4, 3, 2, 1])
-        harness.end()
+        harness.process_elements(("a", 1), ("a", 2), ("a", 3), ("a", 4), timestamps=[4, 3, 2, 1])
+        harness.end_input()
     assert harness.records == [("a", 4, 3), ("a", 2, 1)]
 
 
@@ -383,9 +385,9 @@ def test_joins_have_the_records_of_a_key_together() -> None:
     )
     for spec in (join, near):
         with in_batch_mode(spec, inputs=2) as harness:
-            harness.feed(("b", 1), ("a", 2), timestamps=[1, 2], input=0)
-            harness.feed(("a", 3), ("a", 4), ("b", 5), timestamps=[3, 1, 2], input=1)
-            harness.end()
+            harness.process_elements(("b", 1), ("a", 2), timestamps=[1, 2], input=0)
+            harness.process_elements(("a", 3), ("a", 4), ("b", 5), timestamps=[3, 1, 2], input=1)
+            harness.end_input()
         assert harness.records == [("a", 2, 4), ("a", 2, 3), ("b", 1, 5)]
 
 
@@ -398,9 +400,9 @@ def test_a_co_map_without_state_has_them_together_too() -> None:
             return None if value[1] == 4 else ("right", *value)
 
     with in_batch_mode(CoMapSpec(function=Plus()), inputs=2) as harness:
-        harness.feed(("b", 1), ("a", 2), input=0)
-        harness.feed(("a", 3), ("a", 4), ("b", 5), input=1)
-        harness.end()
+        harness.process_elements(("b", 1), ("a", 2), input=0)
+        harness.process_elements(("a", 3), ("a", 4), ("b", 5), input=1)
+        harness.end_input()
     assert harness.records == [
         ("left", "a", 2),
         ("right", "a", 3),
@@ -412,14 +414,14 @@ def test_a_co_map_without_state_has_them_together_too() -> None:
 def test_a_reduce_takes_records_by_time_where_they_have_one() -> None:
     spec = ReduceSpec(function=lambda a, b: (*a, b[1]))
     with in_batch_mode(spec) as harness:
-        harness.feed(("b", 1), ("a", 2), ("a", 3), timestamps=[1, 3, 2])
-        harness.feed(("a", 4), timestamps=[1])
-        harness.end()
+        harness.process_elements(("b", 1), ("a", 2), ("a", 3), timestamps=[1, 3, 2])
+        harness.process_elements(("a", 4), timestamps=[1])
+        harness.end_input()
     assert sorted(harness.records) == [("a", 4, 3, 2), ("b", 1)]
     with in_batch_mode(spec) as harness:
-        harness.feed(("b", 1), ("a", 2), ("a", 3))
+        harness.process_elements(("b", 1), ("a", 2), ("a", 3))
         assert not harness.chain.operators["0" * 32].sorted_input._count, "nothing to sort by"
-        harness.end()
+        harness.end_input()
     assert harness.records == [("b", 1), ("a", 2, 3)]
 
 
@@ -437,8 +439,8 @@ def test_functions_with_state_on_a_keyed_stream_have_it_key_by_key() -> None:
 
     for spec in (MapSpec(function=Count()), FlatMapSpec(function=Count())):
         with in_batch_mode(spec) as harness:
-            harness.feed("b1", "a1", "b2", "a2")
-            harness.end()
+            harness.process_elements("b1", "a1", "b2", "a2")
+            harness.end_input()
         assert harness.records == [("a1", 1), ("a2", 2), ("b1", 1), ("b2", 2)]
         assert harness.watermarks == [MAX_WATERMARK]
 
@@ -448,8 +450,8 @@ def test_columns_are_taken_a_piece_at_a_time() -> None:
     rows = [(number % 7, number) for number in range(3000)]
     batch = RecordBatch(None, columns_from_rows(rows, type_info), type_info=type_info)
     with OperatorHarness.keyed_process(Told(), FieldKey((0,)), batch=True) as harness:
-        harness.feed_batch(batch)
-        harness.end()
+        harness.process_batch(batch)
+        harness.end_input()
     expected = sorted(rows, key=lambda row: (encode_key(row[0]), row[1]))
     assert [one[:2] for one in harness.records] == expected
 
@@ -460,7 +462,7 @@ def test_switched_off_records_come_as_they_come() -> None:
         "execution.batch-state-backend.enabled": "false",
     }
     with OperatorHarness.keyed_process(Told(), first, batch=True, configuration=options) as harness:
-        harness.feed(("b", 1), ("a", 2))
+        harness.process_elements(("b", 1), ("a", 2))
         assert [one[:2] for one in harness.records] == [("b", 1), ("a", 2)]
 
 
@@ -477,8 +479,8 @@ def test_without_the_batch_state_backend_all_timers_fire_in_the_end() -> None:
     with OperatorHarness.keyed_process(
         Timer(), lambda r: r, batch=True, configuration=options
     ) as harness:
-        harness.feed("b", "a")
-        harness.end()
+        harness.process_elements("b", "a")
+        harness.end_input()
     assert harness.records == ["a", "b", ("a", 1), ("b", 1)]
 
 
@@ -519,8 +521,8 @@ def test_windows_give_what_they_give_in_order_of_time(spec, records, memory, see
     def played(given: Sequence[Any], **options: Any) -> list[Any]:
         with OperatorHarness(spec, keys=(first,) * inputs, **options) as harness:
             for time, key, side in given:
-                harness.one((key, time), time, input=side)
-            harness.end()
+                harness.process_element((key, time), time, input=side)
+            harness.end_input()
         return sorted(harness.records)
 
     expected = played(sorted(records))

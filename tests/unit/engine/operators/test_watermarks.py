@@ -45,16 +45,16 @@ BOUNDED = WatermarkStrategy.for_bounded_out_of_orderness(
 
 def test_watermarks_come_at_the_interval_and_trail_the_greatest_timestamp() -> None:
     with harness(BOUNDED) as h:
-        h.feed(("a", 100), ("b", 50))
+        h.process_elements(("a", 100), ("b", 50))
         assert h.watermarks == []
         assert [e.timestamp for e in h.emitted] == [100, 50]
         h.advance_time(200)
         assert h.watermarks == [89]
         h.advance_time(1000)
         assert h.watermarks == [89], "nothing new, nothing said"
-        h.one(("c", 200))
+        h.process_element(("c", 200))
         h.advance_time(200)
-        h.end()
+        h.end_input()
         assert h.watermarks == [89, 189, MAX_WATERMARK]
 
 
@@ -79,25 +79,25 @@ def test_an_assigner_that_takes_a_field_leaves_columns_as_they_are(field) -> Non
 
 def test_the_interval_is_configured_and_watermarks_from_before_are_dropped() -> None:
     with harness(BOUNDED, configuration={"pipeline.auto-watermark-interval": "5 ms"}) as h:
-        h.watermark(77)
-        h.one(("a", 100))
+        h.process_watermark(77)
+        h.process_element(("a", 100))
         h.advance_time(5)
         assert h.watermarks == [89]
 
 
 def test_batch_mode_has_timestamps_but_no_watermarks() -> None:
     with harness(BOUNDED, batch=True) as h:
-        h.one(("a", 100))
+        h.process_element(("a", 100))
         h.advance_time(1000)
         assert h.watermarks == [] and h.emitted[0].timestamp == 100
 
 
 def test_an_input_without_records_becomes_idle_and_active_again() -> None:
     with harness(BOUNDED.with_idleness(Duration.of_millis(500))) as h:
-        h.one(("a", 100))
+        h.process_element(("a", 100))
         h.advance_time(1000)
         assert [e.value for e in h.emitted if e.kind == "status"] == [True]
-        h.one(("a", 300))
+        h.process_element(("a", 300))
         h.advance_time(200)
         kinds = [(e.kind, e.value) for e in h.emitted]
         assert kinds[-2:] == [("status", False), ("watermark", 289)]
@@ -105,7 +105,7 @@ def test_an_input_without_records_becomes_idle_and_active_again() -> None:
 
 def test_an_input_is_not_idle_while_its_task_is_kept_from_reading() -> None:
     with harness(BOUNDED.with_idleness(Duration.of_millis(500))) as h:
-        h.one(("a", 100))
+        h.process_element(("a", 100))
         h.clock.advance(5000)  # a slow function behind it, or no room
         h.advance_time(400)
         assert [(e.kind, e.value) for e in h.emitted[1:]] == [("watermark", 89)]
@@ -119,7 +119,7 @@ def test_an_input_is_not_idle_while_its_task_is_kept_from_reading() -> None:
 def test_records_at_every_interval_are_no_idleness_however_short_its_timeout() -> None:
     with harness(BOUNDED.with_idleness(Duration.of_millis(10))) as h:
         for stamp in range(100, 500, 100):
-            h.one(("a", stamp))
+            h.process_element(("a", stamp))
             h.advance_time(200)
         assert [e.kind for e in h.emitted] == ["record", "watermark"] * 4
 
@@ -133,8 +133,8 @@ def test_a_generator_says_that_its_input_is_idle_and_active_again() -> None:
             pass
 
     with harness(WatermarkStrategy.for_generator(Told)) as h:
-        h.feed(("mark_idle", 1))
-        h.feed(("mark_active", 1))
+        h.process_elements(("mark_idle", 1))
+        h.process_elements(("mark_active", 1))
         assert [e.value for e in h.emitted if e.kind == "status"] == [True, False]
 
 
@@ -173,10 +173,10 @@ def test_a_punctuated_generator_speaks_between_the_right_records(records, seed) 
 def test_timestamps_that_are_floats_are_cut_off() -> None:
     """Assigners for PyFlink return `datetime.timestamp() * 1000`."""
     with harness(BOUNDED) as h:
-        h.feed(("a", 100.9), ("b", 50), ("c", -1.5))
+        h.process_elements(("a", 100.9), ("b", 50), ("c", -1.5))
         assert [e.timestamp for e in h.emitted] == [100, 50, -1]
         with pytest.raises(ProgramError, match="returned nan, which is no time"):
-            h.feed(("a", 100.9), ("b", float("nan")))
+            h.process_elements(("a", 100.9), ("b", float("nan")))
 
 
 def test_a_timestamp_that_is_none_is_named() -> None:
@@ -185,11 +185,11 @@ def test_a_timestamp_that_is_none_is_named() -> None:
     )
     h = harness(strategy).open()
     with pytest.raises(ProgramError, match="noon"):
-        h.one(("a", "noon"))
+        h.process_element(("a", "noon"))
 
 
 def test_a_record_without_the_field_of_timestamps_is_named() -> None:
     strategy = WatermarkStrategy.for_monotonous_timestamps().with_timestamp_field(2)
     h = harness(strategy).open()
     with pytest.raises(ProgramError, match=r"no field 2: \('a', 1\)"):
-        h.one(("a", 1))
+        h.process_element(("a", 1))

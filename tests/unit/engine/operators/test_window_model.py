@@ -115,7 +115,7 @@ def test_windows_are_flinks(assigner, steps, trigger, purging, evictor, lateness
             if what == "watermark":
                 if greatest - by > watermark:  # only then it is sent
                     watermark = greatest - by
-                    harness.watermark(watermark)
+                    harness.process_watermark(watermark)
                     expected.advance_watermark(watermark)
             elif what == "time":
                 harness.advance_time(by)
@@ -123,7 +123,7 @@ def test_windows_are_flinks(assigner, steps, trigger, purging, evictor, lateness
             else:
                 time = max(0, greatest + by)
                 greatest = max(greatest, time)
-                harness.one((what, index), time)
+                harness.process_element((what, index), time)
                 expected.element(what, (what, index), time)
             # Which of several windows fires first is not promised, nor the order after a merge.
             fired = [(key, window, sorted(values)) for key, window, values in expected.fired]

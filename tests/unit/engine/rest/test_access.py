@@ -18,13 +18,13 @@ from flowyarn_engine.rest.access import Access, peer_user
 from flowyarn_engine.rest.cluster_handlers import ClusterHandlers
 from flowyarn_engine.rest.handlers import JobHandlers
 from flowyarn_engine.rest.operation_handlers import OperationHandlers
-from flowyarn_engine.rest.server import Served, create_app, routes
+from flowyarn_engine.rest.server import RouteSpec, create_app, routes
 from flowyarn_engine.rpc.auth import page_token, view_token
 
 JOB = "0123456789abcdef" * 2
 
 
-def served() -> list[Served]:
+def served() -> list[RouteSpec]:
     manager = JobManager(Configuration(), SystemClock(), epoch="e")
     jobs = JobHandlers(manager, Configuration())
     cluster = ClusterHandlers(manager, Configuration(), None)

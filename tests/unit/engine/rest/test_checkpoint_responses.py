@@ -93,7 +93,7 @@ def test_a_checkpoint_is_told_by_subtask(job: views.JobView) -> None:
 
 def test_savepoints_and_restores_are_told() -> None:
     watched = WatchedJob()
-    watched.hear(msg.Asked(msg.Savepoint("request", "/s", stop=True), 500))
+    watched.hear(msg.SavepointRequested(msg.Savepoint("request", "/s", stop=True), 500))
     watched.history.restored(7, 100, "/old/chk-7", is_savepoint=False)
     told = shapes.statistics(view(watched).checkpoints)
     assert told["counts"]["restored"] == 1

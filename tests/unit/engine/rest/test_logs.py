@@ -15,13 +15,13 @@ from flowyarn_engine.rest import logs
 from flowyarn_engine.rest.server import create_app
 
 
-def ask(folder: Path, query: str = "", headers: dict[str, str] | None = None) -> httpx.Response:
+def ask(directory: Path, query: str = "", headers: dict[str, str] | None = None) -> httpx.Response:
     """What is answered about a log of ten bytes."""
-    (folder / "jm.log").write_text("0123456789")
+    (directory / "jm.log").write_text("0123456789")
 
     async def run() -> httpx.Response:
         manager = JobManager(Configuration(), SystemClock(), epoch="e1")
-        app = create_app(manager, Configuration(), token=None, log_file=folder / "jm.log")
+        app = create_app(manager, Configuration(), token=None, log_file=directory / "jm.log")
         transport = httpx.ASGITransport(app, raise_app_exceptions=False)
         async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as client:
             return await client.get(f"/jobmanager/logs/jm.log{query}", headers=headers)

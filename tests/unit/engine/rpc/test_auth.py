@@ -35,7 +35,7 @@ def test_an_answer_cannot_be_played_back_to_the_one_who_asked() -> None:
 
 
 def test_a_secret_is_made_once_and_kept_from_others(tmp_path: Path) -> None:
-    path = tmp_path / "folder" / "secret"
+    path = tmp_path / "directory" / "secret"
     secret = auth.read_or_create_secret(path)
     assert len(secret) >= auth.SECRET_BYTES_MIN
     assert path.stat().st_mode & 0o777 == 0o600

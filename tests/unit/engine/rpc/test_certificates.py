@@ -79,7 +79,7 @@ def test_the_authority_says_nothing_of_the_secret_and_signs_for_nobody_else() ->
     assert found.public_key() == x509.load_pem_x509_certificate(authority_of(SECRET)).public_key()
 
 
-def own_identity(folder: Path, password: str | None = None) -> dict[str, Path]:
+def own_identity(directory: Path, password: str | None = None) -> dict[str, Path]:
     """A self-signed certificate of a user's own, as PEM and as a keystore."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "company.example")])
@@ -101,7 +101,7 @@ def own_identity(folder: Path, password: str | None = None) -> dict[str, Path]:
     pem = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, how
     ) + certificate.public_bytes(serialization.Encoding.PEM)
-    files = {"pem": folder / "own.pem", "p12": folder / "own.p12"}
+    files = {"pem": directory / "own.pem", "p12": directory / "own.p12"}
     files["pem"].write_bytes(pem)
     files["p12"].write_bytes(
         pkcs12.serialize_key_and_certificates(b"x", key, certificate, None, how)

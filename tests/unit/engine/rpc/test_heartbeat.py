@@ -1,12 +1,12 @@
 from __future__ import annotations
 
 from flowyarn_engine.rpc.heartbeat import (
-    Heard,
     HeartbeatMonitor,
+    HeartbeatReceived,
+    HeartbeatTimedOut,
     Joined,
     Left,
     Request,
-    Silent,
     Tick,
 )
 
@@ -15,10 +15,10 @@ def test_a_peer_is_asked_until_it_has_been_silent_for_too_long() -> None:
     monitor: HeartbeatMonitor[str] = HeartbeatMonitor(timeout_ms=50)
     monitor.handle(Joined("a", at_ms=0))
     assert monitor.handle(Tick(10)) == [Request("a", 1)]
-    monitor.handle(Heard("a", at_ms=20))
+    monitor.handle(HeartbeatReceived("a", at_ms=20))
     assert monitor.handle(Tick(40)) == [Request("a", 2)]
     assert monitor.handle(Tick(70)) == [Request("a", 3)]
-    assert monitor.handle(Tick(71)) == [Silent("a", 51)]
+    assert monitor.handle(Tick(71)) == [HeartbeatTimedOut("a", 51)]
     assert monitor.handle(Tick(90)) == []
 
 
@@ -28,13 +28,13 @@ def test_who_stood_still_itself_gives_its_peers_time() -> None:
     assert monitor.handle(Tick(10)) == [Request("a", 1)]
     assert monitor.handle(Tick(1_000)) == [Request("a", 2)], "suspended, and taken up again"
     assert monitor.handle(Tick(1_040)) == [Request("a", 3)]
-    assert monitor.handle(Tick(1_051)) == [Silent("a", 51)]
+    assert monitor.handle(Tick(1_051)) == [HeartbeatTimedOut("a", 51)]
 
 
 def test_one_who_left_is_not_missed() -> None:
     monitor: HeartbeatMonitor[str] = HeartbeatMonitor(timeout_ms=50)
     monitor.handle(Joined("a", at_ms=0))
     monitor.handle(Left("a"))
-    monitor.handle(Heard("a", at_ms=10))
+    monitor.handle(HeartbeatReceived("a", at_ms=10))
     assert monitor.handle(Tick(100)) == []
     assert monitor.last_heard_ms("a") is None

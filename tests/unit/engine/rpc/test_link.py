@@ -63,7 +63,7 @@ def test_a_peer_that_does_not_read_is_given_up(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(link, "OUTBOX_MESSAGES_MAX", 3)
 
     async def run() -> None:
-        way: link.Mailway[int] = link.Mailway()
+        way: link.MessageQueue[int] = link.MessageQueue()
         assert [way.put(n) for n in range(5)] == [True, True, True, False, False]
         assert [n async for n in way] == [0, 1, 2]
 

@@ -44,13 +44,13 @@ def kind(request: pytest.FixtureRequest) -> Iterator[str]:
 
 
 _kind = "hashmap"
-_FOLDER = "/dev/shm" if os.path.isdir("/dev/shm") else tempfile.gettempdir()
+_DIRECTORY = "/dev/shm" if os.path.isdir("/dev/shm") else tempfile.gettempdir()
 
 
 def backend(
     clock: ManualClock | None = None, kind: str = "", key_groups: range | None = None
 ) -> KeyedStateBackend:
-    options = {"state.backend.type": kind or _kind, "state.backend.rocksdb.localdir": _FOLDER}
+    options = {"state.backend.type": kind or _kind, "state.backend.rocksdb.localdir": _DIRECTORY}
     return create_keyed_backend(options, 128, clock or ManualClock(), key_groups=key_groups)
 
 
@@ -139,7 +139,7 @@ def test_a_snapshot_holds_what_was_there_when_it_was_taken(steps) -> None:
                 items.clear()
                 model.pop(key, None)
             elif what == "cut":  # a second one ends the first
-                pieces, written = one.cut(), []
+                pieces, written = one.snapshot(), []
                 then = {k: [v[0], [list(i) for i in v[1]]] for k, v in model.items()}
             elif pieces is not None:
                 piece = next(pieces, None)
@@ -161,7 +161,7 @@ def test_a_snapshot_that_was_given_up_cannot_be_gone_on_with() -> None:
     one = backend(kind="hashmap")
     one.key = "k"
     _states(one)[0].update(1)
-    first, second = one.cut(), one.cut()
+    first, second = one.snapshot(), one.snapshot()
     with pytest.raises(AssertionError, match="given up"):
         list(first)
     assert len(list(second)) == 1
@@ -179,7 +179,7 @@ def test_each_subtask_takes_its_keys_of_a_snapshot(parallelism: int) -> None:
                 plain.update(key)
                 by_window.add(key)
                 one.timer_queue("timers").add(key, key)
-        pieces += one.cut()
+        pieces += one.snapshot()
     found = []
     for subtask in range(parallelism):
         again = backend(key_groups=key_group_range(subtask, 128, parallelism))
@@ -242,7 +242,7 @@ def test_values_expire() -> None:
     mapping.put(2, 2)
     assert value.value() == 1 and items.get() == [1, 2] and len(mapping.items()) == 2
     clock.advance(5)
-    written = list(one.cut())
+    written = list(one.snapshot())
     assert value.value() is None and items.get() == [2] and mapping.keys() == [2]
     again = backend(clock)
     restored(again, written)
@@ -299,7 +299,7 @@ def test_a_state_may_get_a_time_to_live_later() -> None:
     one.key = "k"
     one.get_state(ValueStateDescriptor("v", LONG)).update(5)
     again = backend(clock)
-    restored(again, one.cut())
+    restored(again, one.snapshot())
     descriptor = ValueStateDescriptor("v", LONG)
     descriptor.enable_time_to_live(ttl())
     state = again.get_state(descriptor)
@@ -344,7 +344,7 @@ def test_restored_state_that_expired_goes_too() -> None:
         one.key = key
         one.get_state(descriptor).update(key)
     again = backend(clock, "hashmap")
-    restored(again, one.cut())
+    restored(again, one.snapshot())
     state = again.get_state(descriptor)
     clock.advance(30)
     again.key = "new"
@@ -422,7 +422,7 @@ def test_restored_values_are_not_taken_for_others(
         state.put(5, 5)
     else:
         (state.update if isinstance(before, ValueStateDescriptor) else state.add)(5)
-    again = restored(backend(), one.cut(as_files))
+    again = restored(backend(), one.snapshot(as_files))
     if message:
         with pytest.raises(StateError, match=f"'s' was saved as .*{message}"):
             again.get_state(now)

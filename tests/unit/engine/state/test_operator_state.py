@@ -23,7 +23,7 @@ def test_broadcast_state_is_one_after_a_restore_from_all_subtasks() -> None:
         state.remove("c")
         backend.get_list_state(OFFSETS).add(5)
         backend.get_union_list_state(ALL_OFFSETS).add_all([6])
-    cuts = [one.cut(), two.cut(with_broadcast=False)]
+    cuts = [one.snapshot(), two.snapshot(with_broadcast=False)]
     one.get_broadcast_state(RULES).clear()
     restored = OperatorStateBackend()
     for piece in chain(*cuts):
@@ -38,7 +38,7 @@ def test_restored_state_is_not_taken_for_other_state() -> None:
     one, restored = OperatorStateBackend(), OperatorStateBackend()
     one.get_broadcast_state(RULES).put("a", 1)
     one.get_list_state(OFFSETS).add(5)
-    for piece in one.cut():
+    for piece in one.snapshot():
         restored.restore(piece)
     for again in (restored, one):
         with pytest.raises(StateError, match=r"'rules' was saved as Map<String, Long>, and is de"):

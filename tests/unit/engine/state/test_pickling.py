@@ -19,7 +19,7 @@ from flowyarn_engine.state import pickling
 LASTING = [
     "flowyarn.cep.nfa Run",
     "flowyarn.cep.nfa State",
-    "flowyarn.cep.nfa Taken",
+    "flowyarn.cep.nfa MatchedEvent",
     "flowyarn.common.types Row",
     "flowyarn.common.types RowKind",
     "flowyarn.datastream.evictor TimestampedValue",

@@ -54,7 +54,7 @@ def test_timers_fire_in_order_once_and_survive_a_snapshot(new_queue, seed: int) 
             queue.delete(time, key)
             alive.discard((time, key))
     restored = new_queue()
-    for _, data in queue.cut():
+    for _, data in queue.snapshot():
         for timer in chain.from_iterable(loads_all(data)):
             restored.add(*timer)
     for one in (queue, restored):
@@ -121,7 +121,7 @@ def test_timers_that_are_set_again_and_again_do_not_pile_up() -> None:
             queue.add(start + 100, "a")
             queue.delete(start + 100, "a")
             queue.add(start + 200, "a")
-        assert sum(count for count, _ in queue.cut()) < 20_000
+        assert sum(count for count, _ in queue.snapshot()) < 20_000
         assert len(queue._added) < 100
         assert list(queue.due(start + 400)) == [(start + 200, "a", None)]
 

@@ -24,7 +24,7 @@ from flowyarn_engine.taskmanager.task.batch_size import BatchSize
 from flowyarn_engine.taskmanager.task.cancellation import CancellationGuard
 from flowyarn_engine.taskmanager.task.context import SlotServices, TaskMailbox, TaskOperatorContext
 from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox
-from flowyarn_engine.taskmanager.task.single_record_budget import Caution
+from flowyarn_engine.taskmanager.task.single_record_budget import SingleRecordBudget
 from flowyarn_engine.taskmanager.task.task import Task
 
 FOR_EVER = 1e12
@@ -107,7 +107,7 @@ def make_task(
     batch: bool = False,
     options: dict[str, str] | None = None,
     restore: TaskRestore | None = None,
-    caution: Caution | None = None,
+    caution: SingleRecordBudget | None = None,
 ) -> tuple[Task, Partition]:
     """An open task of one operator, or of several that each feed the next.
 

@@ -19,16 +19,16 @@ def test_a_jobs_blobs_are_fetched_once_and_removed_with_its_last_slot(tmp_path: 
 
     async def use() -> None:
         cache = BlobCache(tmp_path / "blobs")
-        folders = await asyncio.gather(
+        directories = await asyncio.gather(
             cache.acquire("job", ["a", "b"], fetch), cache.acquire("job", ["a", "b"], fetch)
         )
-        assert folders[0] == folders[1]
-        assert (folders[0] / "b").read_bytes() == b"b"
-        assert folders[0].stat().st_mode & 0o077 == 0
+        assert directories[0] == directories[1]
+        assert (directories[0] / "b").read_bytes() == b"b"
+        assert directories[0].stat().st_mode & 0o077 == 0
         cache.release("job")
-        assert folders[0].exists()
+        assert directories[0].exists()
         cache.release("job")
-        assert not folders[0].exists()
+        assert not directories[0].exists()
 
     asyncio.run(use())
     assert sorted(fetched) == ["a", "b"]
@@ -45,7 +45,7 @@ def test_a_failed_fetch_can_be_tried_again(tmp_path: Path) -> None:
         cache = BlobCache(tmp_path)
         with pytest.raises(ClusterError, match="gone"):
             await cache.acquire("job", ["a"], fail)
-        folder = await cache.acquire("job", ["a"], fetch)
-        assert (folder / "a").read_bytes() == b"here"
+        directory = await cache.acquire("job", ["a"], fetch)
+        assert (directory / "a").read_bytes() == b"here"
 
     asyncio.run(use())

@@ -32,16 +32,16 @@ def test_what_is_configured_counts() -> None:
     assert settings.tmp_dir == "/data/a"
 
 
-def test_the_folder_for_temporary_files_is_made(tmp_path: Path) -> None:
-    folder = tmp_path / "a" / "b"
-    TaskManagerSettings(tmp_dir=str(folder)).make_tmp_dir()
-    assert folder.is_dir()
+def test_the_directory_for_temporary_files_is_made(tmp_path: Path) -> None:
+    directory = tmp_path / "a" / "b"
+    TaskManagerSettings(tmp_dir=str(directory)).make_tmp_dir()
+    assert directory.is_dir()
     TaskManagerSettings(tmp_dir=None).make_tmp_dir()
     with pytest.raises(ConfigurationError, match="temporary files cannot be written to /dev/null"):
         TaskManagerSettings(tmp_dir=f"{os.devnull}/x").make_tmp_dir()
 
 
-def test_a_folder_in_which_all_can_exchange_files_is_refused(tmp_path: Path) -> None:
+def test_a_directory_in_which_all_can_exchange_files_is_refused(tmp_path: Path) -> None:
     old = os.umask(0)
     try:
         TaskManagerSettings(tmp_dir=str(tmp_path / "new")).make_tmp_dir()

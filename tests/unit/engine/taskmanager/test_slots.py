@@ -64,7 +64,7 @@ class SlotsDriver:
         return self.received(word, name, rest, self.epoch)
 
     def said(self, name: str, message: pb.FromSlot) -> slots.Event:
-        return slots.ProcessSaid(name, message, self.now_ms)
+        return slots.ProcessMessage(name, message, self.now_ms)
 
     def received(self, word: str, name: str, rest: str, epoch: str) -> slots.Event:
         message = pb.ToTaskManager(epoch=epoch)

@@ -60,22 +60,22 @@ def first(event):
 
 def test_events_are_taken_in_the_order_of_their_time_by_key() -> None:
     with operator(lambda p: p.process(Report())) as harness:
-        harness.feed(("a", 7), ("b", 1), ("a", 1), ("b", 9), timestamps=[4, 1, 2, 3])
+        harness.process_elements(("a", 7), ("b", 1), ("a", 1), ("b", 9), timestamps=[4, 1, 2, 3])
         assert harness.records == []
-        harness.watermark(3)
+        harness.process_watermark(3)
         assert harness.records == [(("b", 1), ("b", 9), 3)]
-        harness.watermark(4)
+        harness.process_watermark(4)
         assert harness.records[1:] == [(("a", 1), ("a", 7), 4)]
 
 
 def test_parts_time_out_and_late_events_leave() -> None:
     with operator(lambda p: p.side_output_late_data(LATE).process(Report())) as harness:
-        harness.feed(("a", 1), timestamps=[5])
-        harness.watermark(14)
-        harness.feed(("a", 8), timestamps=[14])
+        harness.process_elements(("a", 1), timestamps=[5])
+        harness.process_watermark(14)
+        harness.process_elements(("a", 8), timestamps=[14])
         assert harness.side_output("late") == [("a", 8)]
         assert harness.side_output("cut") == []
-        harness.watermark(15)
+        harness.process_watermark(15)
         assert harness.side_output("cut") == [(("a", 1), 15)]
         assert harness.records == []
 
@@ -85,9 +85,11 @@ def test_in_batch_mode_time_passes_once_a_key_is_through() -> None:
         spec = spec_of(streamed(lambda patterns: patterns.process(Report())))
         harness = OperatorHarness(spec, keys=(first,), batch=batch, side_outputs=("cut",))
         with harness:
-            harness.feed(("b", 1), ("a", 2), ("b", 3), ("a", 7), timestamps=[0, 5, 30, 1])
-            harness.feed(("a", 8), ("b", 9), ("a", 4), timestamps=[9, 10, 40])
-            harness.end()
+            harness.process_elements(
+                ("b", 1), ("a", 2), ("b", 3), ("a", 7), timestamps=[0, 5, 30, 1]
+            )
+            harness.process_elements(("a", 8), ("b", 9), ("a", 4), timestamps=[9, 10, 40])
+            harness.end_input()
         return harness.records, harness.side_output("cut")
 
     records, cut = played(batch=True)
@@ -100,9 +102,9 @@ def test_in_batch_mode_time_passes_once_a_key_is_through() -> None:
 def test_processing_time() -> None:
     with operator(lambda p: p.in_processing_time().process(Report())) as harness:
         now = harness.clock.now_ms()
-        harness.feed(("a", 1))
+        harness.process_elements(("a", 1))
         harness.advance_time(9)
-        harness.feed(("a", 5), ("a", 2))
+        harness.process_elements(("a", 5), ("a", 2))
         assert harness.records == [(("a", 1), ("a", 5), now + 9)]
         harness.advance_time(10)
         assert harness.side_output("cut") == [(("a", 2), now + 19)]
@@ -121,13 +123,13 @@ def test_a_comparator_orders_events_of_the_same_time() -> None:
         lambda match: (match["one"][0][1], match["two"][0][1])
     )
     with OperatorHarness(spec_of(found), keys=(first,)) as harness:
-        harness.feed(("a", 1), ("a", 3), ("a", 2), ("a", 9), timestamps=[5, 5, 5, 6])
-        harness.watermark(6)
+        harness.process_elements(("a", 1), ("a", 3), ("a", 2), ("a", 9), timestamps=[5, 5, 5, 6])
+        harness.process_watermark(6)
         assert harness.records == [(3, 2), (2, 1), (1, 9)]
     upwards = CEP.pattern(keyed, pattern, lambda one, other: one[1] - other[1])
     found = upwards.in_processing_time().select(lambda match: match["two"][0][1])
     with OperatorHarness(spec_of(found), keys=(first,)) as harness:
-        harness.feed(("a", 3), ("a", 1), ("a", 2))
+        harness.process_elements(("a", 3), ("a", 1), ("a", 2))
         assert harness.records == []
         harness.advance_time(1)
         assert harness.records == [2, 3]
@@ -150,8 +152,8 @@ def test_rich_conditions_are_opened_and_closed(tmp_path) -> None:
     pattern = Pattern.begin("high").where(Above())
     found = CEP.pattern(stream.key_by(first), pattern).select(lambda match: match["high"][0][1])
     with OperatorHarness(spec_of(found), keys=(first,)) as harness:
-        harness.feed(("a", 5), ("a", 6), timestamps=[1, 2])
-        harness.watermark(2)
+        harness.process_elements(("a", 5), ("a", 6), timestamps=[1, 2])
+        harness.process_watermark(2)
         assert harness.records == [6]
         assert not (tmp_path / "closed").exists()
     assert (tmp_path / "closed").exists()
@@ -165,17 +167,17 @@ def test_conditions_know_the_time(tmp_path) -> None:
     stream = StreamExecutionEnvironment.get_execution_environment().from_collection([("k", 1)])
     found = CEP.pattern(stream.key_by(first), Pattern.begin("a").where(asked)).select(len)
     with OperatorHarness(spec_of(found), keys=(first,)) as harness:
-        harness.feed(("a", 1), timestamps=[5])
+        harness.process_elements(("a", 1), timestamps=[5])
         harness.advance_time(7)
-        harness.watermark(5)
+        harness.process_watermark(5)
         assert (tmp_path / "times").read_text() == str((5, harness.clock.now_ms()))
 
 
 def test_an_event_without_timestamp_is_an_error() -> None:
     harness = operator(lambda p: p.process(Report())).open()
     with pytest.raises(ProgramError, match="without timestamp"):
-        harness.feed(("a", 1))
-        harness.end()
+        harness.process_elements(("a", 1))
+        harness.end_input()
 
 
 @settings(max_examples=30, deadline=None)
@@ -201,12 +203,12 @@ def test_batches_and_snapshots_change_nothing(events, seed) -> None:
 
 def test_select_and_flat_select() -> None:
     with operator(lambda p: p.select(lambda match: match["high"])) as harness:
-        harness.feed(("a", 1), ("a", 6), timestamps=[0, 1])
-        harness.watermark(1)
+        harness.process_elements(("a", 1), ("a", 6), timestamps=[0, 1])
+        harness.process_watermark(1)
         assert harness.records == [[("a", 6)]]
     with operator(lambda p: p.flat_select(lambda match: match["high"] * 2)) as harness:
-        harness.feed(("a", 1), ("a", 6), timestamps=[0, 1])
-        harness.watermark(1)
+        harness.process_elements(("a", 1), ("a", 6), timestamps=[0, 1])
+        harness.process_watermark(1)
         assert harness.records == [("a", 6), ("a", 6)]
 
 
@@ -222,15 +224,15 @@ def test_select_with_what_timed_out() -> None:
         return match["low"][0][1], time
 
     with operator(lambda p: p.select(Alert(), timeout_tag=CUT, timeout_function=cut)) as harness:
-        harness.feed(("a", 1), ("a", 6), ("a", 2), timestamps=[0, 1, 3])
-        harness.watermark(20)
+        harness.process_elements(("a", 1), ("a", 6), ("a", 2), timestamps=[0, 1, 3])
+        harness.process_watermark(20)
         assert harness.records == ["high: 6"]
         assert harness.side_output("cut") == [(2, 13)]
     with operator(
         lambda p: p.flat_select(len, timeout_tag=CUT, timeout_function=lambda m, _: [*m, "!"])
     ) as harness:
-        harness.one(("a", 1), 0)
-        harness.watermark(20)
+        harness.process_element(("a", 1), 0)
+        harness.process_watermark(20)
         assert harness.side_output("cut") == ["low", "!"]
 
 
@@ -271,10 +273,10 @@ def test_runs_of_another_pattern_are_refused() -> None:
         return OperatorHarness(spec_of(found), keys=(first,), side_outputs=("cut",))
 
     with harness(rising()) as before:
-        before.feed(("a", 1))
+        before.process_elements(("a", 1))
         snapshot = before.snapshot()
     with harness(rising()).open(snapshot) as again:
-        again.feed(("a", 7))
+        again.process_elements(("a", 7))
         assert [row[:2] for row in again.records] == [(("a", 1), ("a", 7))]
     changed = harness(rising().followed_by("more"))
     with pytest.raises(StateError, match=r"as Pattern\(.*, and is declared as Pattern\(.*more"):

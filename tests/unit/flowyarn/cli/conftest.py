@@ -9,15 +9,15 @@ def nothing_else(tmp_path, monkeypatch):
     """No cluster of this machine's, and no configuration but the test's."""
     monkeypatch.setenv("FLOW_PID_DIR", str(tmp_path))
     monkeypatch.setenv("FLOW_RUN_DIR", str(tmp_path / "run"))
-    folder = tmp_path / "conf"
-    folder.mkdir()
-    (folder / "flow-conf.yaml").write_text("parallelism.default: 1\n")
+    directory = tmp_path / "conf"
+    directory.mkdir()
+    (directory / "flow-conf.yaml").write_text("parallelism.default: 1\n")
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setattr(tempfile, "tempdir", None)
-    monkeypatch.setenv("FLOW_CONF_DIR", str(folder))
+    monkeypatch.setenv("FLOW_CONF_DIR", str(directory))
     for name in ("HADOOP_CONF_DIR", "YARN_CONF_DIR", "HADOOP_HOME"):
         monkeypatch.delenv(name, raising=False)
-    return folder / "flow-conf.yaml"
+    return directory / "flow-conf.yaml"
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from flowyarn.cli import rehearse
 from flowyarn.cli.apply import _rehearse
 from flowyarn.common.job_status import JobStatus
 from flowyarn.tools.apply.manifest import JobSpec
-from flowyarn.tools.apply.plan import Action, Change, Found
+from flowyarn.tools.apply.plan import Action, Change, ObservedJob
 from flowyarn.tools.apply.versions import Version
 from flowyarn.tools.options import ClusterOptions, YarnOptions
 
@@ -26,7 +26,7 @@ def test_changed_jobs_are_rehearsed(monkeypatch: pytest.MonkeyPatch) -> None:
     }
 
     def upgrade(name: str) -> Change:
-        job = Found(name, f"id {name}", Version("", "", ""), JobStatus.RUNNING, 1)
+        job = ObservedJob(name, f"id {name}", Version("", "", ""), JobStatus.RUNNING, 1)
         return Change(name, Action.UPGRADE, "program has changed", job)
 
     changes = [upgrade("a"), upgrade("b"), Change("c", Action.START, "new")]

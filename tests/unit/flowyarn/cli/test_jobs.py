@@ -7,7 +7,7 @@ from datetime import datetime
 import pytest
 
 from flowyarn.cli.main import flow
-from flowyarn.system.run_directory import installation_folder
+from flowyarn.system.run_directory import installation_directory
 
 A, B, C, D = ("a" * 32, "b" * 32, "c" * 32, "d" * 32)
 
@@ -154,7 +154,7 @@ def test_list_as_json(jobs, capsys):
 
 def test_the_cluster_that_runs_here_is_found(jobs, job_manager, capsys):
     here = {"rest": f"http://{jobs.address}", "rpc": "127.0.0.1:1", "pid": job_manager}
-    (installation_folder() / "flowyarn-1-standalone.json").write_text(json.dumps(here))
+    (installation_directory() / "flowyarn-1-standalone.json").write_text(json.dumps(here))
     assert flow(["list", "-r"]) == 0
     assert RUNNING in capsys.readouterr().out
 
@@ -178,7 +178,7 @@ def test_no_cluster(capsys):
 
 def test_a_stale_address_is_ignored_with_a_warning(capsys):
     dead = {"rest": "http://h:1", "rpc": "h:2", "pid": 2**22 + 1}
-    (installation_folder() / "flowyarn-1-standalone.json").write_text(json.dumps(dead))
+    (installation_directory() / "flowyarn-1-standalone.json").write_text(json.dumps(dead))
     assert flow(["list"]) == 1
     warning, error, _ = capsys.readouterr().err.splitlines()
     assert warning.startswith("warning: ") and "does not run any more" in warning

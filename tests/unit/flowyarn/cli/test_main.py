@@ -120,12 +120,14 @@ def test_a_reader_that_has_left_is_no_disaster():
     assert done.stderr == ""
 
 
-def test_a_working_folder_that_was_removed_is_named(tmp_path, monkeypatch, capsys):
+def test_a_working_directory_that_was_removed_is_named(tmp_path, monkeypatch, capsys):
     (gone := tmp_path / "gone").mkdir()
     monkeypatch.chdir(gone)
     gone.rmdir()
     assert flow(["run", "job.py"]) == 1
-    assert capsys.readouterr().err.startswith("error: the working folder does not exist any more")
+    assert capsys.readouterr().err.startswith(
+        "error: the working directory does not exist any more"
+    )
 
 
 def test_a_full_disk_is_named():
@@ -137,7 +139,7 @@ def test_a_full_disk_is_named():
     assert "Traceback" not in done.stderr
 
 
-def test_the_folder_of_the_configuration_holds_for_all_that_a_command_does(tmp_path):
+def test_the_directory_of_the_configuration_holds_for_all_that_a_command_does(tmp_path):
     seen = []
 
     @click.command()

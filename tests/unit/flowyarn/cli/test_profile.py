@@ -54,7 +54,7 @@ def test_a_file_gets_the_whole(profiled, tmp_path, capsys, name, begin):
     ("options", "error"),
     [
         (["-o", "p.png"], "does not say what to write"),
-        (["-o", "no/such/p.svg"], "there is no folder for"),
+        (["-o", "no/such/p.svg"], "there is no directory for"),
         (["-o", "p.svg", "--json"], "take one"),
         (["--seconds", "0"], "is not in the range"),
     ],

@@ -22,18 +22,18 @@ from flowyarn_engine.rpc.grpc_link import ControlServer
 
 
 @pytest.fixture(autouse=True)
-def folder(tmp_path, monkeypatch):
+def directory(tmp_path, monkeypatch):
     monkeypatch.setenv("FLOW_PID_DIR", str(tmp_path))
     monkeypatch.delenv("HOME", raising=False)
     return tmp_path
 
 
 @pytest.fixture
-def secret(folder):
+def secret(directory):
     """Makes a secret file."""
 
     def secret(letter):
-        path = folder / f"secret-{letter}"
+        path = directory / f"secret-{letter}"
         path.write_text(letter * 32)
         path.chmod(0o600)
         return str(path)
@@ -41,11 +41,11 @@ def secret(folder):
     return secret
 
 
-def test_what_is_configured_comes_first_then_what_runs_here(folder, job_manager):
+def test_what_is_configured_comes_first_then_what_runs_here(directory, job_manager):
     assert connect({}).url == "http://localhost:8081"
     assert connect({"jobmanager.rpc.address": "master"}).url == "https://master:8081"
     here = {"rest": "http://127.0.0.1:1", "rpc": "127.0.0.1:2", "pid": job_manager}
-    (folder / "flowyarn-1-standalone.json").write_text(json.dumps(here))
+    (directory / "flowyarn-1-standalone.json").write_text(json.dumps(here))
     assert connect({"jobmanager.rpc.address": "master"}).url == "http://127.0.0.1:1"
     assert connect({"rest.address": "h", "rest.port": "9"}).url == "https://h:9"
     plain = {"rest.address": "h", "rest.port": "9", "security.ssl.rest.enabled": "false"}
@@ -131,7 +131,7 @@ def test_a_server_without_encryption_is_told_nothing(secret):
         cluster.close()
 
 
-def believed_by_all(name, folder, monkeypatch):
+def believed_by_all(name, directory, monkeypatch):
     """A certificate for a host, and its key, that every client here believes."""
     key = ec.generate_private_key(ec.SECP256R1())
     called = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
@@ -144,14 +144,14 @@ def believed_by_all(name, folder, monkeypatch):
         .sign(key, hashes.SHA256())
         .public_bytes(Encoding.PEM)
     )
-    (folder / "believed.pem").write_bytes(certificate)
-    monkeypatch.setenv("SSL_CERT_FILE", str(folder / "believed.pem"))
+    (directory / "believed.pem").write_bytes(certificate)
+    monkeypatch.setenv("SSL_CERT_FILE", str(directory / "believed.pem"))
     return certificate, key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
-def test_who_answers_at_an_rpc_port_cannot_lead_to_another_host(folder, monkeypatch):
+def test_who_answers_at_an_rpc_port_cannot_lead_to_another_host(directory, monkeypatch):
     """That one would prove to be itself, and be given the program."""
-    with Https(*believed_by_all("localhost", folder, monkeypatch)) as elsewhere:
+    with Https(*believed_by_all("localhost", directory, monkeypatch)) as elsewhere:
         url = elsewhere.address.replace("127.0.0.1", "localhost")
         connect({"rest.address": url}).submit(b"program", {})  # to whom it is meant for
         assert len(elsewhere.tokens) == 1

@@ -18,7 +18,7 @@ def built(**configuration):
     return build_job(pipeline, embedded=True).graph
 
 
-def test_paths_of_checkpoints_mean_the_same_in_any_folder(tmp_path, monkeypatch):
+def test_paths_of_checkpoints_mean_the_same_in_any_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     graph = built(**{BEGIN: "old/chk-7", "execution.checkpointing.dir": "new"})
     assert graph.savepoint_path == f"{tmp_path}/old/chk-7"

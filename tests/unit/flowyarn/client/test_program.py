@@ -46,11 +46,11 @@ def test_a_function_of_a_script(here, entry):
     assert (found.search_paths, found.ship) == ((str(here),), (str(job),))
 
 
-def test_a_folder_with_a_main(here):
+def test_a_directory_with_a_main(here):
     write(here / "app" / "__main__.py")
     found = find_program("app")
     assert (found.kind, found.target, found.ship) == (
-        "folder",
+        "directory",
         str(here / "app"),
         (str(here / "app"),),
     )
@@ -63,7 +63,7 @@ def test_a_package_runs_as_a_module(here):
     assert (found.kind, found.target, found.search_paths) == ("module", "app", (str(here),))
 
 
-def test_a_folder_with_an_entry(here):
+def test_a_directory_with_an_entry(here):
     write(here / "app" / "jobs.py")
     found = find_program("app", entry="jobs:main")
     assert (found.kind, found.target) == ("entry", "jobs:main")
@@ -80,7 +80,7 @@ def archive(path, *names):
 def test_archives_and_wheels(here):
     archive(here / "a.zip", "__main__.py", "lib.py")
     archive(here / "b.whl", "app/__init__.py", "app/__main__.py", "b.dist-info/METADATA")
-    assert find_program("a.zip").kind == "folder"
+    assert find_program("a.zip").kind == "directory"
     found = find_program("b.whl")
     assert (found.kind, found.target, found.search_paths) == (
         "module",
@@ -118,7 +118,7 @@ def test_what_cannot_be_run_is_refused(here, said, kind, reason):
         find_program(**said)
 
 
-def test_a_folder_that_does_not_say_where_it_begins_shows_what_it_has(here):
+def test_a_directory_that_does_not_say_where_it_begins_shows_what_it_has(here):
     write(here / "app" / "jobs.py")
     with pytest.raises(ProgramError) as caught:
         find_program("app")

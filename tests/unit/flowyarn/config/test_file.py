@@ -26,23 +26,25 @@ def write(tmp_path):
     return write_file
 
 
-def load(folder, properties=None):
+def load(directory, properties=None):
     warnings = []
-    loaded = load_configuration(folder, properties, environ={}, warn=warnings.append)
+    loaded = load_configuration(directory, properties, environ={}, warn=warnings.append)
     return loaded.to_dict(), warnings
 
 
 def test_flat_and_nested(write):
-    folder = write("rest.port: 1\nheartbeat:\n  timeout: 10 s\nweb: {cancel.enable: false}\n# c\n")
-    assert load(folder) == (
+    directory = write(
+        "rest.port: 1\nheartbeat:\n  timeout: 10 s\nweb: {cancel.enable: false}\n# c\n"
+    )
+    assert load(directory) == (
         {"rest.port": "1", "heartbeat.timeout": "10 s", "web.cancel.enable": "false"},
         [],
     )
 
 
 def test_the_command_line_lies_over_the_file(write):
-    folder = write("rest.port: 1\nparallelism.default: 2\nstate.backend: hashmap\n")
-    values, warnings = load(folder, {"rest.port": "5"})
+    directory = write("rest.port: 1\nparallelism.default: 2\nstate.backend: hashmap\n")
+    values, warnings = load(directory, {"rest.port": "5"})
     assert values == {
         "rest.port": "5",
         "parallelism.default": "2",
@@ -52,8 +54,8 @@ def test_the_command_line_lies_over_the_file(write):
 
 
 def test_a_respelled_key_of_the_file_yields_to_the_command_line(write):
-    folder = write("execution.buffer-timeout: 1 ms\n")
-    assert load(folder, {"execution.buffer-timeout.interval": "2 ms"})[0] == {
+    directory = write("execution.buffer-timeout: 1 ms\n")
+    assert load(directory, {"execution.buffer-timeout.interval": "2 ms"})[0] == {
         "execution.buffer-timeout.interval": "2 ms"
     }
 
@@ -71,9 +73,9 @@ def test_a_respelled_key_of_the_file_yields_to_the_command_line(write):
     ],
 )
 def test_errors_name_file_and_line(write, text, words):
-    folder = write(text)
+    directory = write(text)
     with pytest.raises(ConfigurationError) as caught:
-        load(folder)
+        load(directory)
     for word in ["flow-conf.yaml", *words]:
         assert word in str(caught.value)
 
@@ -106,7 +108,7 @@ def test_an_unreadable_file_is_named(tmp_path):
         read_file(tmp_path / "no-such")
 
 
-def test_a_named_folder_without_a_file_is_told(tmp_path):
+def test_a_named_directory_without_a_file_is_told(tmp_path):
     told = []
     assert not load_configuration(tmp_path, warn=told.append).to_dict()
     assert told == [f"there is no flow-conf.yaml in {tmp_path}: options have their defaults"]
@@ -118,10 +120,10 @@ def test_an_empty_file_is_fine(write):
 
 
 def test_lists_and_maps(write):
-    folder = write(
+    directory = write(
         "pipeline.registered-kryo-types: [a, b]\npipeline.global-job-parameters: 'x:1,y:2'\n"
     )
-    assert load(folder)[0] == {
+    assert load(directory)[0] == {
         "pipeline.registered-kryo-types": "a;b",
         "pipeline.global-job-parameters": "x:1,y:2",
     }
@@ -171,8 +173,8 @@ def test_warnings_go_to_stderr(write, capsys):
 
 
 def test_secrets_on_the_command_line_are_warned_of(write):
-    folder = write("security.rest.token: a")
-    assert load(folder, {"rest.port": "5"})[1] == []
-    values, (warning,) = load(folder, {"security.rest.token": "hush"})
+    directory = write("security.rest.token: a")
+    assert load(directory, {"rest.port": "5"})[1] == []
+    values, (warning,) = load(directory, {"security.rest.token": "hush"})
     assert values["security.rest.token"] == "hush"
     assert "-D security.rest.token" in warning and "hush" not in warning

@@ -11,8 +11,8 @@ from flowyarn.deployment import archive_store as store
 from flowyarn.deployment.archive_store import ArchiveStore
 
 
-def listed(folder: Path) -> list[str]:
-    return sorted(one.name for one in (folder / "envs").iterdir())
+def listed(directory: Path) -> list[str]:
+    return sorted(one.name for one in (directory / "envs").iterdir())
 
 
 def test_a_file_is_uploaded_once(tmp_path: Path) -> None:
@@ -27,8 +27,8 @@ def test_a_file_is_uploaded_once(tmp_path: Path) -> None:
     archives.keep("abc", ".zip", tmp_path / "a", "an archive")
     assert (tmp_path / "envs/abc.zip").read_bytes() == b"contents"
     assert (tmp_path / "envs/abc.zip").stat().st_mode & 0o777 == 0o600
-    for folder in (tmp_path, tmp_path / "envs"):
-        assert folder.stat().st_mode & 0o777 == 0o700
+    for directory in (tmp_path, tmp_path / "envs"):
+        assert directory.stat().st_mode & 0o777 == 0o700
     assert said == []
 
 
@@ -72,7 +72,7 @@ def test_progress_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
 
 def test_reuse_keeps_an_archive_from_expiring(tmp_path: Path) -> None:
     archives = ArchiveStore(fsspec.filesystem("file"), str(tmp_path), lambda _: None)
-    archives.make_folder()
+    archives.make_directory()
     used, unused = "a" * 64, "b" * 64
     for sha256 in (used, unused):
         Path(archives.url(sha256)).touch()

@@ -14,8 +14,8 @@ import pytest
 from expression_forms import bits, functions_of, rows_of
 
 from flowyarn.expressions.columns import evaluate
-from flowyarn.expressions.from_function import NoExpression, expression_of
-from flowyarn.expressions.values import Inexact, Unfit, read_column
+from flowyarn.expressions.from_function import UnsupportedFunction, expression_of
+from flowyarn.expressions.values import NotVectorizable, RowFallbackRequired, read_column
 
 INTEGERS = [0, 1, -1, 2, 3, 7, -5, 10, 2**31, 2**53, 2**53 + 1, -(2**53) - 1, 2**62]
 INTEGERS += [2**63 - 1, -(2**63)]
@@ -65,7 +65,7 @@ def test_every_form_on_every_pair(functions: dict[str, Any], left: str, right: s
     pairs = list(itertools.product(COLUMNS[left][0], COLUMNS[right][0]))
     for form, function in functions.items():
         if form in NO_EXPRESSIONS:
-            with pytest.raises(NoExpression):
+            with pytest.raises(UnsupportedFunction):
                 expression_of(function)
             continue
         expression = expression_of(function)
@@ -76,7 +76,7 @@ def test_every_form_on_every_pair(functions: dict[str, Any], left: str, right: s
             ]
             try:
                 [found] = rows_of(evaluate(expression, function, arguments, 1), 1)
-            except (Unfit, Inexact):
+            except (NotVectorizable, RowFallbackRequired):
                 seen["refused"] += 1
                 continue
             seen["given"] += 1
@@ -100,7 +100,7 @@ def test_many_records_at_once(functions: dict[str, Any], kinds: tuple[str, str])
         arguments = list(map(read_column, columns))
         try:
             found = evaluate(expression_of(function), function, arguments, len(pairs))
-        except (Unfit, Inexact):
+        except (NotVectorizable, RowFallbackRequired):
             continue
         given += 1
         expected = [function(a, b) for a, b in pairs]

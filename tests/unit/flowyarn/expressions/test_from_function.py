@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from flowyarn.expressions import from_function
-from flowyarn.expressions.from_function import NoExpression, expression_of
+from flowyarn.expressions.from_function import UnsupportedFunction, expression_of
 from flowyarn.expressions.tree import Argument, Binary, Constant, Expression, Field
 
 
@@ -41,7 +41,7 @@ def test_a_file_that_was_edited_since_says_nothing(tmp_path: Path) -> None:
     path.write_text("total = lambda a, b: a - b\n")
     linecache.clearcache()
     from_function._compiled.cache_clear()
-    with pytest.raises(NoExpression, match="source has changed"):
+    with pytest.raises(UnsupportedFunction, match="source has changed"):
         expression_of(function)
 
 
@@ -99,5 +99,5 @@ def may_return_nothing(line):
     ],
 )
 def test_why_a_function_is_none(function, reason: str) -> None:
-    with pytest.raises(NoExpression, match=reason):
+    with pytest.raises(UnsupportedFunction, match=reason):
         expression_of(function)

@@ -13,7 +13,7 @@ from expression_forms import bits, functions_of, rows_of
 
 from flowyarn.expressions.columns import Evaluation, evaluate, outer_names
 from flowyarn.expressions.from_function import expression_of
-from flowyarn.expressions.values import Inexact, Unfit
+from flowyarn.expressions.values import NotVectorizable, RowFallbackRequired
 
 TEXTS = ["", "a", "b", "GET", "ab", "ß", "É", "\x1c", "İ", "\U0001f600", " ", "\t", "\x85"]
 TEXTS += ["\u3000a", ",", "a,b", ",a,,b,", "a, b", " a  b ", "\n5", "5\n", "GET /a HTTP", "a.b"]
@@ -45,14 +45,14 @@ def test_texts(tmp_path: Path) -> None:
             arguments = [pa.array([text]), pa.array([text])]
             try:
                 [found] = rows_of(evaluate(expression, function, arguments, 1), 1)
-            except (Unfit, Inexact):
+            except (NotVectorizable, RowFallbackRequired):
                 continue
             given[form] += 1
             assert bits(found) == bits(function(text, text)), f"{form} of {text!r}"
         if given[form]:
             whole = [text for text in TEXTS if text.isascii() and text.count(",") == 1]
             column = pa.array(whole)
-            with suppress(Inexact):
+            with suppress(RowFallbackRequired):
                 found = rows_of(
                     evaluate(expression, function, [column, column], len(whole)), len(whole)
                 )
@@ -148,7 +148,7 @@ def test_functions_of_several_statements(tmp_path: Path) -> None:
                     found = [items[a:b] for a, b in itertools.pairwise(records.offsets)]
                 else:
                     found = rows_of(evaluation.value(expression.result), len(lines))
-            except Inexact:
+            except RowFallbackRequired:
                 continue
             given[name] += 1
             expected = [function(line) for line in lines]

@@ -6,10 +6,10 @@ from fsspec.implementations.local import LocalFileSystem
 
 from flowyarn.errors import ClusterError
 from flowyarn.hadoop.application_directory import (
-    ApplicationFolder,
+    ApplicationDirectory,
     JobManagerAddress,
     JobResult,
-    application_folders,
+    application_directories,
     base_url,
     read_failed_calls,
 )
@@ -24,8 +24,8 @@ ADDRESS = JobManagerAddress(
 )
 
 
-def _folder(tmp_path: Path, application_id: str = "application_1_0001") -> ApplicationFolder:
-    return ApplicationFolder(LocalFileSystem(), f"{tmp_path}/.flowyarn", application_id)
+def _directory(tmp_path: Path, application_id: str = "application_1_0001") -> ApplicationDirectory:
+    return ApplicationDirectory(LocalFileSystem(), f"{tmp_path}/.flowyarn", application_id)
 
 
 def test_base_url() -> None:
@@ -35,22 +35,22 @@ def test_base_url() -> None:
 
 
 def test_address_is_written_and_read_with_the_agreed_names(tmp_path: Path) -> None:
-    folder = _folder(tmp_path)
-    assert folder.read_address() is None
-    folder.create()
-    folder.write_address(ADDRESS)
-    assert folder.read_address() == ADDRESS
+    directory = _directory(tmp_path)
+    assert directory.read_address() is None
+    directory.create()
+    directory.write_address(ADDRESS)
+    assert directory.read_address() == ADDRESS
     text = (tmp_path / ".flowyarn/application_1_0001/jobmanager.json").read_text()
     for name in ("application-id", "attempt", "epoch", "mode", "rest", "rpc", "proxy", "job-id"):
         assert f'"{name}"' in text
 
 
 def test_all_of_it_is_for_its_owner_only(tmp_path: Path) -> None:
-    folder = _folder(tmp_path)
-    folder.create()
-    assert folder.read_credentials() is None
-    folder.write_credentials("0123456789abcdef", b"a certificate")
-    assert folder.read_credentials() == ("0123456789abcdef", b"a certificate")
+    directory = _directory(tmp_path)
+    directory.create()
+    assert directory.read_credentials() is None
+    directory.write_credentials("0123456789abcdef", b"a certificate")
+    assert directory.read_credentials() == ("0123456789abcdef", b"a certificate")
     credentials = tmp_path / ".flowyarn/application_1_0001/credentials"
     for path in (credentials.parent, credentials):
         assert stat.S_IMODE(path.stat().st_mode) == 0o700
@@ -58,8 +58,8 @@ def test_all_of_it_is_for_its_owner_only(tmp_path: Path) -> None:
 
 
 def test_results_outlive_the_application(tmp_path: Path) -> None:
-    folder = _folder(tmp_path)
-    folder.create()
+    directory = _directory(tmp_path)
+    directory.create()
     result = JobResult(
         job_id="0" * 32,
         application_id="application_1_0001",
@@ -67,32 +67,32 @@ def test_results_outlive_the_application(tmp_path: Path) -> None:
         status="FINISHED",
         result={"application-status": "SUCCEEDED"},
     )
-    folder.write_result(result)
-    folder.remove()
-    folder.remove()
-    assert folder.read_result("0" * 32) == result
-    assert folder.read_result("1" * 32) is None
+    directory.write_result(result)
+    directory.remove()
+    directory.remove()
+    assert directory.read_result("0" * 32) == result
+    assert directory.read_result("1" * 32) is None
 
 
 def test_failed_calls_outlive_the_application(tmp_path: Path) -> None:
-    folder = _folder(tmp_path)
-    folder.create()
+    directory = _directory(tmp_path)
+    directory.create()
     base = f"{tmp_path}/.flowyarn"
     assert read_failed_calls(LocalFileSystem(), base, "ab") is None
-    folder.write_failed_calls("ab" * 16, b"zip")
-    folder.remove()
+    directory.write_failed_calls("ab" * 16, b"zip")
+    directory.remove()
     assert read_failed_calls(LocalFileSystem(), base, "ab") == b"zip"
     assert read_failed_calls(LocalFileSystem(), base, "b") is None
     assert stat.S_IMODE((tmp_path / ".flowyarn" / "results").stat().st_mode) == 0o700
 
 
-def test_applications_that_have_a_folder(tmp_path: Path) -> None:
+def test_applications_that_have_a_directory(tmp_path: Path) -> None:
     base = f"{tmp_path}/.flowyarn"
-    assert application_folders(LocalFileSystem(), base) == []
+    assert application_directories(LocalFileSystem(), base) == []
     for name in ("application_1_0002", "application_1_0001"):
-        _folder(tmp_path, name).create()
+        _directory(tmp_path, name).create()
     (tmp_path / ".flowyarn/results").mkdir()
-    assert application_folders(LocalFileSystem(), base) == [
+    assert application_directories(LocalFileSystem(), base) == [
         "application_1_0001",
         "application_1_0002",
     ]
@@ -100,8 +100,8 @@ def test_applications_that_have_a_folder(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("text", ["", "[]", "{}", '{"application-id": "a"}'])
 def test_a_file_of_somebody_else_is_named(tmp_path: Path, text: str) -> None:
-    folder = _folder(tmp_path)
-    folder.create()
-    folder.write(text.encode(), "jobmanager.json")
+    directory = _directory(tmp_path)
+    directory.create()
+    directory.write(text.encode(), "jobmanager.json")
     with pytest.raises(ClusterError, match="application_1_0001"):
-        folder.read_address()
+        directory.read_address()

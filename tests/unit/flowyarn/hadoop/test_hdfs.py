@@ -57,7 +57,7 @@ def test_what_hdfs_says_becomes_ours(error: Exception, kind: type, words: str) -
     assert "RPCError" not in str(ours) and '\\"' not in str(ours)
 
 
-def test_who_has_no_home_folder_is_told_so() -> None:
+def test_who_has_no_home_directory_is_told_so() -> None:
     said = (
         'RPCError("org.apache.hadoop.security.AccessControlException", "Permission denied: '
         'user=a, access=WRITE, inode=\\"{}\\":root:supergroup:drwxr-xr-x\\n\\tat org.x")'
@@ -66,8 +66,8 @@ def test_who_has_no_home_folder_is_told_so() -> None:
     assert home.detail == (
         'Permission denied: user=a, access=WRITE, inode="/user":root:supergroup:drwxr-xr-x'
     )
-    assert "no home folder" in (home.hint or "")
-    assert "no home folder" not in (other.hint or "")
+    assert "no home directory" in (home.hint or "")
+    assert "no home directory" not in (other.hint or "")
 
 
 def test_not_found_is_also_what_fsspec_expects() -> None:

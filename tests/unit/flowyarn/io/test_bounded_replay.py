@@ -16,9 +16,9 @@ def test_the_files_that_there_were_the_first_time(tmp_path: Path) -> None:
     source = FileSource.for_record_stream_format(StreamFormat.text_line_format(), str(tmp_path))
     endless = source.monitor_continuously(Duration.of_millis(1)).build()
     ends: dict[str, Any] = {}
-    first = endless.read_again(ends)
+    first = endless.bounded_replay(ends)
     (tmp_path / "b").write_text("3\n")
-    for again in (first, endless.read_again(ends)):
+    for again in (first, endless.bounded_replay(ends)):
         assert again.boundedness is Boundedness.BOUNDED
         check_source(again, ["1", "2"])
-    check_source(endless.read_again({}), ["1", "2", "3"])
+    check_source(endless.bounded_replay({}), ["1", "2", "3"])

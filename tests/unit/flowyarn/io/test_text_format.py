@@ -181,7 +181,7 @@ def test_unknown_character_set():
         StreamFormat.text_line_format("klingon")
 
 
-def test_folders_in_order_without_hidden_and_empty_files(tmp_path, read_all):
+def test_directories_in_order_without_hidden_and_empty_files(tmp_path, read_all):
     (tmp_path / "b").mkdir()
     (tmp_path / ".git").mkdir()
     for name, content in {

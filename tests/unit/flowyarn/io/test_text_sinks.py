@@ -27,12 +27,12 @@ def write(sink, context, *rows, commit=True):
     writer.close()
 
 
-def visible(folder):
-    return sorted(path.name for path in folder.iterdir() if not path.name.startswith("."))
+def visible(directory):
+    return sorted(path.name for path in directory.iterdir() if not path.name.startswith("."))
 
 
-def hidden(folder):
-    return sorted(path.name for path in folder.iterdir() if path.name.startswith("."))
+def hidden(directory):
+    return sorted(path.name for path in directory.iterdir() if path.name.startswith("."))
 
 
 def test_one_subtask_writes_the_file(tmp_path, writer_context):
@@ -41,7 +41,7 @@ def test_one_subtask_writes_the_file(tmp_path, writer_context):
     assert hidden(tmp_path) == []
 
 
-def test_tasks_in_another_folder_write_where_the_program_said(
+def test_tasks_in_another_directory_write_where_the_program_said(
     tmp_path, writer_context, monkeypatch
 ):
     (tmp_path / "task").mkdir()
@@ -52,7 +52,7 @@ def test_tasks_in_another_folder_write_where_the_program_said(
     assert visible(tmp_path) == ["out", "task"] and not visible(tmp_path / "task")
 
 
-def test_several_write_into_a_folder(tmp_path, writer_context):
+def test_several_write_into_a_directory(tmp_path, writer_context):
     for index in range(2):
         write(TextFileSink(tmp_path / "out"), writer_context(index, 2), f"from {index}")
     assert visible(tmp_path / "out") == ["1", "2"]
@@ -108,15 +108,15 @@ def test_an_attempt_that_never_runs_makes_no_file(tmp_path, writer_context):
 
 
 def test_where_files_cannot_be_gone_on_with_a_restarted_stream_begins_others(writer_context):
-    folder = f"memory://{uuid.uuid4()}"
+    directory = f"memory://{uuid.uuid4()}"
     for attempt_number in range(2):
         context = writer_context(bounded=False)
         context.attempt_number, context.has_run = attempt_number, attempt_number > 0
-        writer = TextFileSink(f"{folder}/out").create_writer(context)
+        writer = TextFileSink(f"{directory}/out").create_writer(context)
         writer.write_batch(RecordBatch.from_rows([attempt_number]), 0)
         writer.flush(True)
         writer.close()
-    assert [info.path.rpartition("/")[2] for info in fs.list_files(folder)] == ["out", "out.1"]
+    assert [info.path.rpartition("/")[2] for info in fs.list_files(directory)] == ["out", "out.1"]
 
 
 def test_an_empty_stream_writes_an_empty_file(tmp_path, writer_context):
@@ -136,7 +136,7 @@ def test_existing_files(tmp_path, writer_context):
         write(TextFileSink(tmp_path / "out"), writer_context(0, 2), "a")
     write(TextFileSink(tmp_path / "out", overwrite=True), writer_context(0, 2), "a")
     assert visible(tmp_path / "out") == ["1"]
-    with pytest.raises(OutputError, match="a folder has that name"):
+    with pytest.raises(OutputError, match="a directory has that name"):
         write(TextFileSink(tmp_path / "out", overwrite=True), writer_context(), "a")
 
 
@@ -155,10 +155,10 @@ def test_a_pipe_is_written_to_and_stays_one(tmp_path, writer_context, bounded, p
     assert path.is_fifo() and list(tmp_path.iterdir()) == [path] and sink.target is None
 
 
-@pytest.mark.parametrize("folder", ["", "memory://"])
+@pytest.mark.parametrize("directory", ["", "memory://"])
 @pytest.mark.parametrize("checkpoints", [0, 2])
-def test_a_file_that_came_while_the_job_ran_stays(tmp_path, writer_context, folder, checkpoints):
-    path = f"{folder or tmp_path}/{uuid.uuid4()}/out"
+def test_a_file_that_came_while_the_job_ran_stays(tmp_path, writer_context, directory, checkpoints):
+    path = f"{directory or tmp_path}/{uuid.uuid4()}/out"
     sink = TextFileSink(path)
     writer = sink.create_writer(writer_context(checkpointed=checkpoints > 0))
     for _ in range(1 + checkpoints):
@@ -388,8 +388,8 @@ def test_a_stream_without_an_end_needs_files_that_last(writer_context):
 
 
 def test_where_open_files_can_be_lost_checkpoints_close_them(writer_context):
-    folder = f"memory://{uuid.uuid4()}"
-    job = Job(TextFileSink(f"{folder}/out"), context=writer_context)
+    directory = f"memory://{uuid.uuid4()}"
+    job = Job(TextFileSink(f"{directory}/out"), context=writer_context)
     job.start(1)
     for letter in "abc":
         job.write(letter)
@@ -399,9 +399,9 @@ def test_where_open_files_can_be_lost_checkpoints_close_them(writer_context):
     job.write("d")
     job.checkpoint(end=True)
     job.sink.clean_up("job-sink", [], lambda _: False)
-    [info] = fs.list_files(folder)
+    [info] = fs.list_files(directory)
     assert fs.open_input(info.path).read() == b"a0\nb0\nc0\nd0\n"
-    assert fs.names(folder) == ["out"]
+    assert fs.names(directory) == ["out"]
 
 
 def test_typed_text_looks_as_in_java(tmp_path, writer_context):

@@ -5,7 +5,7 @@ import pyarrow as pa
 import pytest
 
 from flowyarn.common.typeinfo import Types
-from flowyarn.records.batch import KeyNumbers, RecordBatch, join
+from flowyarn.records.batch import KeyIds, RecordBatch, join
 
 PAIR = Types.TUPLE([Types.STRING(), Types.INT()])
 ROWS = [("a", 1), ("b", 2), ("c", 3)]
@@ -47,9 +47,9 @@ def test_a_part_has_what_belongs_to_it(make):
 def test_what_is_beside_the_records_can_be_replaced():
     batch = rows_batch()
     other = batch.with_timestamps(array("q", [1, 2, 3]), ((1, 5),))
-    assert (other.timestamps.tolist(), other.marks) == ([1, 2, 3], ((1, 5),))
+    assert (other.timestamps.tolist(), other.watermarks) == ([1, 2, 3], ((1, 5),))
     assert batch.with_keys([1, 2, 3]).keys == [1, 2, 3]
-    assert batch.timestamps.tolist() == [10, 20, 30] and batch.marks == ()
+    assert batch.timestamps.tolist() == [10, 20, 30] and batch.watermarks == ()
 
 
 def beside(batch):
@@ -58,15 +58,15 @@ def beside(batch):
         batch.rows(),
         None if stamps is None else stamps.tolist(),
         batch.keys,
-        batch.marks,
+        batch.watermarks,
         None if numbers is None else numbers.numbers.tolist(),
     )
 
 
 @pytest.mark.parametrize("make", [rows_batch, columns_batch])
 def test_all_that_travels_with_records_is_cut_with_them(make):
-    numbers = KeyNumbers(object(), np.array([7, 8, 9], np.int32))
-    batch = make().with_marks(((0, 5), (2, 25), (3, 35)))
+    numbers = KeyIds(object(), np.array([7, 8, 9], np.int32))
+    batch = make().with_watermarks(((0, 5), (2, 25), (3, 35)))
     batch = batch.with_keys(["a", "b", "c"], numbers)
     slices = [batch.slice(offset, 2) for offset in (0, 2)]
     assert beside(slices[0]) == (ROWS[:2], [10, 20], ["a", "b"], ((0, 5),), [7, 8])
@@ -77,12 +77,14 @@ def test_all_that_travels_with_records_is_cut_with_them(make):
         assert beside(batch.take(indices)) == chosen
     for mask in ([1, None, "yes"], np.array([True, False, True])):
         assert beside(batch.filter(mask)) == chosen
-    pieces = [piece if isinstance(piece, int) else piece.rows() for piece in batch.at_marks()]
+    pieces = [
+        piece if isinstance(piece, int) else piece.rows() for piece in batch.split_at_watermarks()
+    ]
     assert pieces == [5, ROWS[:2], 25, ROWS[2:], 35]
 
 
 def test_new_records_take_the_place_of_old_ones():
-    batch = rows_batch().with_marks(((1, 15), (3, 35)))
+    batch = rows_batch().with_watermarks(((1, 15), (3, 35)))
     assert beside(batch.with_records([1, 2, 3]))[1:] == beside(batch)[1:]
     more = batch.with_records(list("xyz"), counts=np.array([2, 0, 1]))
     assert beside(more) == (list("xyz"), [10, 10, 30], None, ((2, 15), (3, 35)), None)

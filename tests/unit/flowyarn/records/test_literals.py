@@ -21,7 +21,7 @@ import pytest
 
 from flowyarn.common import Row, RowKind
 from flowyarn.datastream.window import TimeWindow
-from flowyarn.records.literals import Described, plain, read_literals, restored
+from flowyarn.records.literals import OpaqueValue, plain, read_literals, restored
 from flowyarn.records.mask import Mask
 from flowyarn_engine.state.pickling import find_class
 
@@ -116,7 +116,7 @@ def test_columns_come_back() -> None:
 
 def test_what_is_no_data_is_described() -> None:
     came = there_and_back([print, iter([]), 1])
-    assert [type(one) for one in came] == [Described, Described, int]
+    assert [type(one) for one in came] == [OpaqueValue, OpaqueValue, int]
     loop: list[Any] = []
     loop.append(loop)
     assert "..." in repr(there_and_back(loop))
@@ -124,7 +124,7 @@ def test_what_is_no_data_is_described() -> None:
 
 def test_of_many_values_the_last_are_described() -> None:
     came = restored(plain([[n] for n in range(100)], values_max=10))
-    assert came[:5] == [[n] for n in range(5)] and type(came[-1]) is Described
+    assert came[:5] == [[n] for n in range(5)] and type(came[-1]) is OpaqueValue
 
 
 class Bomb:

@@ -1,4 +1,4 @@
-"""The guide's programs run as they stand, but for the folder."""
+"""The guide's programs run as they stand, but for the directory."""
 
 from __future__ import annotations
 

@@ -38,20 +38,20 @@ from flowyarn_engine.state.snapshot import Piece, Section, StateInfo, encode_sna
 LONG = Types.LONG()
 
 
-def write(folder: Path, *subtasks: Iterable[Piece], uid: str = "counts") -> SavepointReader:
+def write(directory: Path, *subtasks: Iterable[Piece], uid: str = "counts") -> SavepointReader:
     """A savepoint with one operator; each of its subtasks has written some pieces."""
     operator = OperatorMetadata(id=uid, uid=uid, name="Count", max_parallelism=128)
     for index, pieces in enumerate(subtasks):
         written: list[Section] = []
         name = f"{index}.state"
-        (folder / name).write_bytes(b"".join(encode_snapshot({uid: pieces}, written)))
+        (directory / name).write_bytes(b"".join(encode_snapshot({uid: pieces}, written)))
         messages = [sections.to_message(one) for one in written]
         for message, section in zip(messages, written, strict=True):
             message.file, message.offset = name, section.offset
         operator.subtasks.append(SubtaskMetadata(sections=messages))
     content = CheckpointMetadata(checkpoint_id=1, savepoint=True, operators=[operator])
-    (folder / "_metadata").write_bytes(metadata.write(content))
-    return SavepointReader.read(str(folder))
+    (directory / "_metadata").write_bytes(metadata.write(content))
+    return SavepointReader.read(str(directory))
 
 
 @pytest.fixture(params=["hashmap", "rocksdb"])
@@ -78,7 +78,7 @@ def test_state_by_key(tmp_path: Path, backend: KeyedStateBackend) -> None:
         seen.add_all([1, 2])
         totals.put("x", 3)
     backend.timer_queue("_timers/event-time").add(5, "a")
-    savepoint = write(tmp_path, backend.cut())
+    savepoint = write(tmp_path, backend.snapshot())
     assert sorted(rows(savepoint.state("counts", "count")), key=str) == [
         {"key": {"f0": "a", "f1": 1}, "value": 1},
         {"key": {"f0": "b", "f1": 2}, "value": 2},
@@ -95,7 +95,7 @@ def test_state_of_windows(tmp_path: Path, backend: KeyedStateBackend) -> None:
     cursor.key = ("a", TimeWindow(0, 10))
     count.update(1)
     backend.namespace("_windows/0", 20).put("a", 2)
-    savepoint = write(tmp_path, backend.cut())
+    savepoint = write(tmp_path, backend.snapshot())
     assert rows(savepoint.state(name="window/count")) == [
         {"key": "a", "window": {"start": 0, "end": 10}, "value": 1}
     ]
@@ -117,7 +117,7 @@ def test_state_with_time_to_live(tmp_path: Path, backend: KeyedStateBackend) -> 
     value.update(1)  # type: ignore[attr-defined]
     items.add(1)  # type: ignore[attr-defined]
     entries.put(1, 1)  # type: ignore[attr-defined]
-    savepoint = write(tmp_path, backend.cut())
+    savepoint = write(tmp_path, backend.snapshot())
     read = [rows(savepoint.state(name=one.name))[0]["value"] for one in descriptors]
     assert read == [1, [1], [(1, 1)]]
 
@@ -129,7 +129,7 @@ def test_state_of_subtasks(tmp_path: Path) -> None:
         backend.get_list_state(ListStateDescriptor("rest", LONG)).add(index)
         backend.get_union_list_state(ListStateDescriptor("all", LONG)).add(index)
         backend.get_broadcast_state(MapStateDescriptor("rules", LONG, LONG)).put(1, 2)
-        written.append(backend.cut())
+        written.append(backend.snapshot())
     savepoint = write(tmp_path, *written)
     assert rows(savepoint.state(name="rest")) == [{"value": 0}, {"value": 1}]
     assert rows(savepoint.state(name="all", kind="union")) == [{"value": 0}, {"value": 1}]
@@ -140,7 +140,7 @@ def test_files(tmp_path: Path, backend: KeyedStateBackend) -> None:
     state: Any = backend.get_state(ValueStateDescriptor("count", Types.PICKLED_BYTE_ARRAY()))
     backend.key = "a"
     state.update({"n": 1, "last": "x"})
-    found = write(tmp_path, backend.cut()).state()
+    found = write(tmp_path, backend.snapshot()).state()
     for name in ("s.parquet", "s.csv", "s.json"):
         found.write(str(tmp_path / name))
     expected = {"key": "a", "value": {"n": 1, "last": "x"}}
@@ -158,7 +158,7 @@ def test_a_state_that_is_not_there(tmp_path: Path, backend: KeyedStateBackend) -
         state: Any = backend.get_state(ValueStateDescriptor(name, LONG))
         backend.key = "a"
         state.update(1)
-    savepoint = write(tmp_path, backend.cut())
+    savepoint = write(tmp_path, backend.snapshot())
     with pytest.raises(StateError, match="no operator 'cuonts'") as error:
         savepoint.state("cuonts")
     assert error.value.hint == "did you mean counts?"
@@ -174,7 +174,7 @@ def test_a_savepoint_that_is_not_whole(tmp_path: Path, backend: KeyedStateBacken
     state: Any = backend.get_state(ValueStateDescriptor("count", LONG))
     backend.key = "a"
     state.update(1)
-    found = write(tmp_path, backend.cut()).state()
+    found = write(tmp_path, backend.snapshot()).state()
     file = tmp_path / "0.state"
     data = file.read_bytes()
     file.write_bytes(data[:30])
@@ -204,7 +204,7 @@ def test_what_arrow_does_not_take_is_read_as_json(
     state: Any = backend.get_state(MapStateDescriptor("x", LONG, LONG))
     backend.key = "a"
     state.put(None, 1)
-    found = write(tmp_path, backend.cut()).state()
+    found = write(tmp_path, backend.snapshot()).state()
     with pytest.raises(StateError, match="has values that Arrow does not take") as error:
         found.to_table()
     assert "JSON" in str(error.value.hint)
@@ -216,7 +216,7 @@ def test_objects_that_hold_themselves_are_told(tmp_path: Path, backend: KeyedSta
     backend.key, node = "a", {"children": []}
     node["children"].append(node)
     state.update(node)
-    found = write(tmp_path, backend.cut()).state()
+    found = write(tmp_path, backend.snapshot()).state()
     for read in (found.to_table, lambda: list(found.rows())):
         with pytest.raises(StateError, match="hold themselves"):
             read()

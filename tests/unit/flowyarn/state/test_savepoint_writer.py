@@ -38,9 +38,9 @@ COUNT = ValueStateDescriptor("count", LONG)
 
 def restore(path: str, backend: Any, subtask: int = 0, parallelism: int = 1) -> Any:
     """The state backend of a subtask of "counts", in a job that starts from a savepoint."""
-    folder, content = find_savepoint(path)
+    directory, content = find_savepoint(path)
     [operator] = [one for one in content.operators if one.uid == "counts"]
-    own = TaskRestore(folder=folder)
+    own = TaskRestore(directory=directory)
     shares = own.operators.add().shares
     for share in place(operator, parallelism)[subtask].shares:
         items = share.items or range(0)

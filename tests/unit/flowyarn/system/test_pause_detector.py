@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from flowyarn.system.pause_detector import Standstill
+from flowyarn.system.pause_detector import PauseDetector
 
 
 def test_who_stood_still_waits_for_an_answer_that_is_not_old_itself() -> None:
@@ -14,7 +14,7 @@ def test_who_stood_still_waits_for_an_answer_that_is_not_old_itself() -> None:
         now_s += gaps[len(asked)]
         process.go_on()
 
-    process = Standstill(10, ask, lambda: now_s)
+    process = PauseDetector(10, ask, lambda: now_s)
     for _ in range(3):
         now_s += 9
         process.check()

@@ -25,10 +25,10 @@ def test_it_is_its_owners_alone(home):
     finally:
         os.umask(old)
     assert path == home / ".flowyarn" / "run" / socket.gethostname() / "rest-8081.sock"
-    for folder in path.parents[:3]:
-        assert folder.stat().st_mode & 0o777 == 0o700
+    for directory in path.parents[:3]:
+        assert directory.stat().st_mode & 0o777 == 0o700
     path.parent.chmod(0o777)
-    assert run_directory.run_folder().stat().st_mode & 0o777 == 0o700
+    assert run_directory.run_directory().stat().st_mode & 0o777 == 0o700
 
 
 def test_who_only_looks_leaves_nothing(home, monkeypatch):
@@ -41,59 +41,59 @@ def test_who_only_looks_leaves_nothing(home, monkeypatch):
 
 def test_it_may_be_named(home, monkeypatch):
     monkeypatch.setenv("FLOW_RUN_DIR", str(home / "named"))
-    assert run_directory.run_folder() == home / "named"
+    assert run_directory.run_directory() == home / "named"
 
 
 def test_a_link_in_its_place_is_refused(home, tmp_path):
     (home / ".flowyarn" / "run").mkdir(parents=True)
     (home / ".flowyarn" / "run" / socket.gethostname()).symlink_to("/tmp")
-    with pytest.raises(ClusterError, match="is not a folder of this user's"):
-        run_directory.run_folder()
+    with pytest.raises(ClusterError, match="is not a directory of this user's"):
+        run_directory.run_directory()
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
-def test_another_users_folder_is_refused(home):
-    os.chown(run_directory.run_folder(), 65534, 65534)
-    with pytest.raises(ClusterError, match="is not a folder of this user's"):
-        run_directory.run_folder()
+def test_another_users_directory_is_refused(home):
+    os.chown(run_directory.run_directory(), 65534, 65534)
+    with pytest.raises(ClusterError, match="is not a directory of this user's"):
+        run_directory.run_directory()
 
 
 def test_without_a_usable_home_it_is_among_the_temporary_files(home, monkeypatch):
     there = Path(f"/tmp/flowyarn-run-{os.getuid()}")
     monkeypatch.setenv("HOME", "/proc/nowhere")
-    assert run_directory.run_folder() == there
+    assert run_directory.run_directory() == there
     monkeypatch.setenv("HOME", str(home))
     monkeypatch.setattr(run_directory, "_PATH_BYTES_MAX", 20)
-    assert run_directory.run_folder() == there
+    assert run_directory.run_directory() == there
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_a_home_in_which_others_can_exchange_it_is_not_used(home):
     """HOME may be /tmp, or another user's, and that one has made `.flowyarn` there first."""
     there = Path(f"/tmp/flowyarn-run-{os.getuid()}")
-    run_directory.run_folder()
+    run_directory.run_directory()
     os.chown(home / ".flowyarn", 65534, 65534)
-    assert run_directory.run_folder() == there
+    assert run_directory.run_directory() == there
     os.chown(home / ".flowyarn", 0, 0)
-    assert run_directory.run_folder() != there
+    assert run_directory.run_directory() != there
     home.chmod(0o777)
-    assert run_directory.run_folder() == there
+    assert run_directory.run_directory() == there
     home.chmod(0o1777)
-    assert run_directory.run_folder() != there
+    assert run_directory.run_directory() != there
 
 
 def test_two_installations_do_not_meet(home, monkeypatch):
-    here = run_directory.installation_folder()
+    here = run_directory.installation_directory()
     monkeypatch.setattr(run_directory, "__file__", "/opt/other/flowyarn/system/run_directory.py")
-    assert run_directory.installation_folder() not in (here, run_directory.run_folder())
+    assert run_directory.installation_directory() not in (here, run_directory.run_directory())
     monkeypatch.setenv("FLOW_PID_DIR", "/somewhere")
-    assert run_directory.installation_folder() == Path("/somewhere")
+    assert run_directory.installation_directory() == Path("/somewhere")
 
 
 def test_failed_calls_may_lie_elsewhere(home, monkeypatch):
     """A container's path is too long for sockets, and all in it goes with the application."""
     monkeypatch.setenv("FLOW_RUN_DIR", str(home / "run"))
-    assert run_directory.failed_calls_folder() == home / "run" / "failed-calls"
+    assert run_directory.failed_calls_directory() == home / "run" / "failed-calls"
     monkeypatch.setenv(run_directory.FAILED_CALLS_VARIABLE, str(home / "calls"))
-    assert run_directory.failed_calls_folder() == home / "calls"
-    assert run_directory.run_folder() == home / "run"
+    assert run_directory.failed_calls_directory() == home / "calls"
+    assert run_directory.run_directory() == home / "run"

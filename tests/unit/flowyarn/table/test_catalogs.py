@@ -11,10 +11,10 @@ from flowyarn.errors import FlowyarnError
 from flowyarn.table import EnvironmentSettings, TableEnvironment
 
 
-def session(folder: Path) -> TableEnvironment:
+def session(directory: Path) -> TableEnvironment:
     kept = Configuration()
     kept.set_string("table.catalog-store.kind", "file")
-    kept.set_string("table.catalog-store.file.path", str(folder))
+    kept.set_string("table.catalog-store.file.path", str(directory))
     builder = EnvironmentSettings.new_instance().with_configuration(kept)
     return TableEnvironment.create(builder.build())
 
@@ -41,8 +41,8 @@ def test_definitions_are_kept(tmp_path: Path) -> None:
     assert session(tmp_path).list_catalogs() == ["default_catalog", "mine"]
 
 
-def test_a_store_needs_its_folder(tmp_path: Path) -> None:
-    with pytest.raises(FlowyarnError, match="there is no folder"):
+def test_a_store_needs_its_directory(tmp_path: Path) -> None:
+    with pytest.raises(FlowyarnError, match="there is no directory"):
         session(tmp_path / "none").list_catalogs()
 
 

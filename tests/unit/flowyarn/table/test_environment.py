@@ -10,7 +10,7 @@ from flowyarn.common.typeinfo import Types
 from flowyarn.common.types import Row
 from flowyarn.connectors.elasticsearch.sink import Elasticsearch7SinkBuilder
 from flowyarn.connectors.elasticsearch.table import IndexName, set_flushing
-from flowyarn.connectors.kafka.table import OneEach
+from flowyarn.connectors.kafka.table import FixedPartitioner
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.operator_specs import LegacySourceSpec, SourceSpec
 from flowyarn.datastream.stream_execution_environment import effective_options
@@ -478,7 +478,7 @@ def test_indices_that_cannot_be(index, message):
 
 
 def test_each_subtask_writes_to_a_partition_of_its_own():
-    partitioner = OneEach()
+    partitioner = FixedPartitioner()
     partitioner.open(4, 8)
     assert partitioner.partition(None, None, b"", "t", [0, 1, 2]) == 1
 

@@ -92,9 +92,9 @@ def test_the_connector_of_the_guide(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     urgent.mkdir()
     test = runpy.run_path(str(tmp_path / "tests" / "test_mail.py"))["test_no_mail_is_lost"]
     for seed in range(5):
-        folder = tmp_path / str(seed)
-        folder.mkdir()
-        test(folder, seed)
+        directory = tmp_path / str(seed)
+        directory.mkdir()
+        test(directory, seed)
     (inbox / "0.mbox").write_text(
         "From a\nTo: b\nSubject: Now!\n\nFrom a\nTo: b\nSubject: Soon\n\n"
     )

@@ -47,13 +47,13 @@ def test_a_function_on_a_clock_of_the_tests_own() -> None:
     with OperatorHarness.keyed_process(
         Count(), key=lambda r: r[0], clock=ManualClock(100)
     ) as harness:
-        harness.feed(("a", 1), ("a", 2))
+        harness.process_elements(("a", 1), ("a", 2))
         harness.advance_time(9)
         assert harness.records == [("a", 1), ("a", 2)]
         harness.advance_time(1)
         assert harness.records[2:] == [("a", 110)]
-        harness.take_over(harness.snapshot())
-        harness.one(("a", 3))
+        harness.restore(harness.snapshot())
+        harness.process_element(("a", 3))
         assert harness.records[3:] == [("a", 3)]
 
 

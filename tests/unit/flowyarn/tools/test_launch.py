@@ -6,7 +6,7 @@ import pytest
 
 from flowyarn.cli.main import flow
 from flowyarn.datastream.context import ContextEnvironment
-from flowyarn.system.run_directory import installation_folder
+from flowyarn.system.run_directory import installation_directory
 from flowyarn.tools import launch
 
 
@@ -87,7 +87,7 @@ def test_a_cluster_by_address(told):
 
 def test_the_cluster_that_runs_here_is_used_unless_told_otherwise(told, job_manager):
     here = {"rest": "http://127.0.0.1:8081", "rpc": "127.0.0.1:6123", "pid": job_manager}
-    (installation_folder() / "flowyarn-1-standalone.json").write_text(json.dumps(here))
+    (installation_directory() / "flowyarn-1-standalone.json").write_text(json.dumps(here))
     _, _, context, _ = told("run job.py")
     assert (context.target, context.configuration["rest.port"]) == ("remote", "8081")
     assert told("run -t local job.py")[2].target == "local"
@@ -120,7 +120,7 @@ def test_requirements_of_an_embedded_job_are_those_of_its_program(told):
     assert said["python_files"] == ["/r.txt/None"]
 
 
-def test_a_folder_travels_with_its_job(told, tmp_path):
+def test_a_directory_travels_with_its_job(told, tmp_path):
     (tmp_path / "app").mkdir()
     (tmp_path / "app" / "__main__.py").touch()
     _, _, context, said = told("run -pyfs a.py app")

@@ -31,7 +31,7 @@ def test_what_yarn_says_of_a_container() -> None:
     container = YarnContainer.current(ENVIRON)
     assert (container.attempt, container.host, container.user) == (2, "node7", "alice")
     assert container.application_id == "application_1795475686483_0016"
-    assert container.log_folder == Path("/logs/a")
+    assert container.log_directory == Path("/logs/a")
 
 
 def test_a_container_of_a_resource_manager_that_was_restarted() -> None:

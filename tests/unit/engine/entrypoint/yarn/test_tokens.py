@@ -22,8 +22,8 @@ from flowyarn.hadoop.security.tokens import (
 )
 from flowyarn.system.clock import ManualClock
 from flowyarn_engine.entrypoint.yarn.tokens import (
+    DelegationTokenManager,
     FileSystem,
-    TokenKeeper,
     TokenSource,
     file_systems,
     shipped_keytab,
@@ -61,7 +61,11 @@ def test_task_managers_get_new_tokens_at_once_and_whenever_there_are_newer_ones(
         return [token("localhost:9000", identifier=b"%d" % next(numbers))], 90_000
 
     async def run() -> Link:
-        keeper, link, there = TokenKeeper(fetch, ManualClock(60_000)), Link(), asyncio.Event()
+        keeper, link, there = (
+            DelegationTokenManager(fetch, ManualClock(60_000)),
+            Link(),
+            asyncio.Event(),
+        )
 
         async def accept(_: Any) -> None:
             assert len(link.sent) == 1  # first of all
@@ -107,13 +111,13 @@ def test_a_name_node_that_is_away_is_asked_again(monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(asyncio, "sleep", sleep)
     with pytest.raises(asyncio.CancelledError):
-        asyncio.run(TokenKeeper(fetch, ManualClock(0)).run(400))
+        asyncio.run(DelegationTokenManager(fetch, ManualClock(0)).run(400))
     assert pauses == [300, 30, 3, 75]
     answers += [ClusterError("away"), ClusterError("away"), ([token("a:1")], 100_000)]
-    assert asyncio.run(TokenKeeper(fetch, ManualClock(0)).begin(60)) == 100
+    assert asyncio.run(DelegationTokenManager(fetch, ManualClock(0)).begin(60)) == 100
     answers += [ClusterError("away")] * 9
     with pytest.raises(ClusterError, match="away"):
-        asyncio.run(TokenKeeper(fetch, ManualClock(0)).begin(10))
+        asyncio.run(DelegationTokenManager(fetch, ManualClock(0)).begin(10))
     assert len(answers) == 3
 
 

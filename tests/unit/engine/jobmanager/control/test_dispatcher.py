@@ -83,7 +83,7 @@ def test_ended_jobs_are_remembered_for_a_time() -> None:
 
 def applied(job_id: str, name: str) -> graph_pb.JobGraph:
     job = graph("source", job_id)
-    job.configuration[APPLIED] = json.dumps({"folder": "shop", "name": name})
+    job.configuration[APPLIED] = json.dumps({"directory": "shop", "name": name})
     return job
 
 

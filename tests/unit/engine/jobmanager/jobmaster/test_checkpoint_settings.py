@@ -49,22 +49,24 @@ def test_what_a_program_sets() -> None:
     assert made.schedule == CheckpointSettings(3000, 2000, 50, 4)
     assert not made.exactly_once and made.shared
     assert made.retention is ExternalizedCheckpointRetention.RETAIN_ON_CANCELLATION
-    assert made.folder == f"/data/{'1' * 32}" and made.parent == ""
+    assert made.directory == f"/data/{'1' * 32}" and made.parent == ""
 
 
 def test_the_cluster_says_where_unless_the_job_does() -> None:
     job = Configuration({"execution.checkpointing.interval": "1 s"})
     made = settings(job, execution_checkpointing_dir="hdfs://nn/checkpoints")
-    assert made is not None and made.folder == f"hdfs://nn/checkpoints/{'1' * 32}" and made.shared
+    assert (
+        made is not None and made.directory == f"hdfs://nn/checkpoints/{'1' * 32}" and made.shared
+    )
     made = settings(job, execution_checkpointing_dir="here")
-    assert made is not None and made.folder == f"{Path.cwd()}/here/{'1' * 32}"
+    assert made is not None and made.directory == f"{Path.cwd()}/here/{'1' * 32}"
 
 
-def test_without_a_shared_folder_state_travels() -> None:
+def test_without_a_shared_directory_state_travels() -> None:
     made = settings(Configuration({"execution.checkpointing.interval": "1 s"}))
     assert made is not None and not made.shared
     assert made.inline_bytes_max == 5 << 20
-    assert (made.folder, made.parent) == (f"/tmp/checkpoints/{'1' * 32}", "/tmp/checkpoints")
+    assert (made.directory, made.parent) == (f"/tmp/checkpoints/{'1' * 32}", "/tmp/checkpoints")
 
 
 def test_a_program_says_how_much_state_travels() -> None:

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from flowyarn.records.batch import MAX_WATERMARK
 from flowyarn_engine.jobmanager.jobmaster.diagnosis import (
-    CheckpointFigures,
-    ErrorFigures,
+    CheckpointStats,
+    ErrorStats,
     Finding,
     Input,
-    JobFigures,
-    SubtaskFigures,
-    VertexFigures,
+    JobStats,
+    SubtaskStats,
+    VertexStats,
     diagnose,
 )
 
@@ -27,38 +27,36 @@ def ago(minutes: float) -> int:
     return int(NOW - minutes * MINUTE)
 
 
-def vertex(name: str, *subtasks: SubtaskFigures, reads: tuple[Input, ...] = ()) -> VertexFigures:
-    return VertexFigures(name, name, reads, subtasks)
+def vertex(name: str, *subtasks: SubtaskStats, reads: tuple[Input, ...] = ()) -> VertexStats:
+    return VertexStats(name, name, reads, subtasks)
 
 
-def findings(job: JobFigures) -> list[Finding]:
+def findings(job: JobStats) -> list[Finding]:
     return list(diagnose(job))
 
 
-def rules(job: JobFigures) -> list[str]:
+def rules(job: JobStats) -> list[str]:
     return [one.rule for one in findings(job)]
 
 
 # --------------------------------------------------------------------------------- event time
 
 
-def source(watermark: int | None, moved: float, **more: Any) -> SubtaskFigures:
+def source(watermark: int | None, moved: float, **more: Any) -> SubtaskStats:
     """A source whose watermark moved so many minutes ago."""
-    return SubtaskFigures(watermark=watermark, watermark_since_ms=ago(moved), **more)
+    return SubtaskStats(watermark=watermark, watermark_since_ms=ago(moved), **more)
 
 
 #: What keeps an open window; its own event time is of no interest.
-WINDOW = SubtaskFigures(awaits_event_time=True)
+WINDOW = SubtaskStats(awaits_event_time=True)
 
 
-def joined(
-    north: SubtaskFigures, south: SubtaskFigures, last: SubtaskFigures = WINDOW
-) -> JobFigures:
+def joined(north: SubtaskStats, south: SubtaskStats, last: SubtaskStats = WINDOW) -> JobStats:
     """A union of two sources, with a vertex between one of them and the window."""
     window = vertex("window", last, reads=(Input("north", True), Input("map", True)))
     between = vertex("map", replace(south, records_since_ms=0), reads=(Input("south"),))
     vertices = (vertex("north", north), vertex("south", south), between, window)
-    return JobFigures(NOW, ago(60), vertices=vertices)
+    return JobStats(NOW, ago(60), vertices=vertices)
 
 
 def test_event_time_that_waits_for_a_silent_source_names_it() -> None:
@@ -87,10 +85,10 @@ def test_what_has_a_watermark_strategy_behind_a_source_is_named_itself() -> None
     assert "it waits for map, " in found.sentence
 
 
-def counted(*subtasks: SubtaskFigures) -> JobFigures:
+def counted(*subtasks: SubtaskStats) -> JobStats:
     """One source, and windows behind it."""
     window = vertex("count", WINDOW, reads=(Input("events", keyed=True),))
-    return JobFigures(NOW, ago(60), vertices=(vertex("events", *subtasks), window))
+    return JobStats(NOW, ago(60), vertices=(vertex("events", *subtasks), window))
 
 
 def test_event_time_may_wait_for_a_part_of_a_source() -> None:
@@ -107,11 +105,11 @@ def test_event_time_may_wait_for_a_part_of_a_source() -> None:
 def test_subtasks_behind_a_direct_edge_do_not_wait_for_each_other() -> None:
     events = vertex("events", source(900, 0), source(500, 6))
     line = vertex("timers", WINDOW, reads=(Input("events", direct=True),))
-    assert not rules(JobFigures(NOW, ago(60), vertices=(events, line)))
+    assert not rules(JobStats(NOW, ago(60), vertices=(events, line)))
 
 
 def test_without_windows_and_timers_nobody_waits_for_event_time() -> None:
-    assert not rules(joined(source(900, 0), source(500, 6), last=SubtaskFigures()))
+    assert not rules(joined(source(900, 0), source(500, 6), last=SubtaskStats()))
 
 
 @pytest.mark.parametrize(
@@ -125,25 +123,25 @@ def test_without_windows_and_timers_nobody_waits_for_event_time() -> None:
         pytest.param(source(900, 0), source(500, 6, pressed=0.9), id="it waits for room"),
     ],
 )
-def test_event_time_waits_for_nobody(north: SubtaskFigures, south: SubtaskFigures) -> None:
+def test_event_time_waits_for_nobody(north: SubtaskStats, south: SubtaskStats) -> None:
     assert not rules(joined(north, south))
 
 
 # ---------------------------------------------------------------------------------- bottleneck
 
 
-def line(pressed: SubtaskFigures, *slow: SubtaskFigures, **edge: Any) -> JobFigures:
+def line(pressed: SubtaskStats, *slow: SubtaskStats, **edge: Any) -> JobStats:
     """A source, what is slow behind it, and a sink that has nothing to do."""
     vertices = (
         vertex("clicks", pressed),
         vertex("score", *slow, reads=(Input("clicks", **edge),)),
-        vertex("sink", SubtaskFigures(busy=0.01), reads=(Input("score"),)),
+        vertex("sink", SubtaskStats(busy=0.01), reads=(Input("score"),)),
     )
-    return JobFigures(NOW, ago(60), vertices=vertices)
+    return JobStats(NOW, ago(60), vertices=vertices)
 
 
-WAITS = SubtaskFigures(pressed=0.99, pressed_since_ms=ago(7))
-SLOW = SubtaskFigures(busy=0.98, records=50)
+WAITS = SubtaskStats(pressed=0.99, pressed_since_ms=ago(7))
+SLOW = SubtaskStats(busy=0.98, records=50)
 
 
 def test_the_bottleneck_is_the_first_that_does_not_wait() -> None:
@@ -155,7 +153,7 @@ def test_the_bottleneck_is_the_first_that_does_not_wait() -> None:
 
 
 def test_skew_is_told_by_the_busiest_subtask_and_its_share() -> None:
-    rest = SubtaskFigures(busy=0.01, records=1)
+    rest = SubtaskStats(busy=0.01, records=1)
     [found] = findings(line(WAITS, rest, SLOW, rest, keyed=True))
     assert found.sentence.endswith(
         "subtask 2/3 is 98% busy and gets 96% of the records: most have one key, or few"
@@ -171,21 +169,21 @@ def test_skew_is_told_by_the_busiest_subtask_and_its_share() -> None:
     [
         pytest.param(line(replace(WAITS, pressed_since_ms=ago(4)), SLOW), id="for 4 min only"),
         pytest.param(line(replace(WAITS, catches_up=True), SLOW), id="a backlog gets less"),
-        pytest.param(line(SubtaskFigures(busy=0.9), SLOW), id="busy, and nobody waits"),
-        pytest.param(line(WAITS, SubtaskFigures(busy=0.4)), id="nobody is busy"),
+        pytest.param(line(SubtaskStats(busy=0.9), SLOW), id="busy, and nobody waits"),
+        pytest.param(line(WAITS, SubtaskStats(busy=0.4)), id="nobody is busy"),
     ],
 )
-def test_a_busy_job_is_healthy(job: JobFigures) -> None:
+def test_a_busy_job_is_healthy(job: JobStats) -> None:
     assert not rules(job)
 
 
 # --------------------------------------------------------------------- errors and checkpoints
 
 
-def failed(*errors: tuple[str, str, float], restarts: int = 0) -> JobFigures:
+def failed(*errors: tuple[str, str, float], restarts: int = 0) -> JobStats:
     """Restarts for (what, the record, how many minutes ago)."""
-    told = tuple(ErrorFigures(what, record, ago(minutes)) for what, record, minutes in errors)
-    return JobFigures(NOW, None, restarts or len(told), told)
+    told = tuple(ErrorStats(what, record, ago(minutes)) for what, record, minutes in errors)
+    return JobStats(NOW, None, restarts or len(told), told)
 
 
 PRICE = "ValueError (order_import.py, line 15)"
@@ -213,19 +211,19 @@ def test_errors_that_differ_or_are_long_ago_are_no_pattern() -> None:
 @pytest.mark.parametrize(
     ("runs", "figures", "end"),
     [
-        (60, CheckpointFigures(5000, ago(2), "Sink (1/1)"), "2 min: the next waits for Sink (1/1)"),
-        (60, CheckpointFigures(5000, ago(2), failed=True), "2 min: the last one failed"),
-        (3, CheckpointFigures(5000), "3 min"),
-        (60, CheckpointFigures(5000, ago(1.2), "Sink (1/1)"), None),  # under load
-        (1.2, CheckpointFigures(5000, ago(9)), None),  # it has just been restarted
-        (60, CheckpointFigures(10 * MINUTE, ago(30), "Sink (1/1)"), None),  # a long interval
+        (60, CheckpointStats(5000, ago(2), "Sink (1/1)"), "2 min: the next waits for Sink (1/1)"),
+        (60, CheckpointStats(5000, ago(2), failed=True), "2 min: the last one failed"),
+        (3, CheckpointStats(5000), "3 min"),
+        (60, CheckpointStats(5000, ago(1.2), "Sink (1/1)"), None),  # under load
+        (1.2, CheckpointStats(5000, ago(9)), None),  # it has just been restarted
+        (60, CheckpointStats(10 * MINUTE, ago(30), "Sink (1/1)"), None),  # a long interval
         (60, None, None),
     ],
 )
 def test_a_checkpoint_is_overdue(
-    runs: float, figures: CheckpointFigures | None, end: str | None
+    runs: float, figures: CheckpointStats | None, end: str | None
 ) -> None:
-    found = findings(JobFigures(NOW, ago(runs), checkpoints=figures))
+    found = findings(JobStats(NOW, ago(runs), checkpoints=figures))
     told = [f"No checkpoint was complete for {end}"] if end else []
     assert [one.sentence for one in found] == told
 
@@ -233,13 +231,13 @@ def test_a_checkpoint_is_overdue(
 # ------------------------------------------------------------------------------ what gets more
 
 
-def reading(pending: float, least: float, since: float, records: float = 100) -> JobFigures:
+def reading(pending: float, least: float, since: float, records: float = 100) -> JobStats:
     """A source for which the fewest records waited so many minutes ago."""
-    one = SubtaskFigures(
+    one = SubtaskStats(
         records=records, pending=pending, least_pending=least, least_pending_ms=ago(since)
     )
-    other = SubtaskFigures(records=records, pending=3, least_pending=3, least_pending_ms=NOW)
-    return JobFigures(NOW, ago(60), vertices=(vertex("orders", one, other),))
+    other = SubtaskStats(records=records, pending=3, least_pending=3, least_pending_ms=NOW)
+    return JobStats(NOW, ago(60), vertices=(vertex("orders", one, other),))
 
 
 def test_a_source_falls_behind() -> None:
@@ -258,12 +256,12 @@ def test_a_source_falls_behind() -> None:
         reading(90_000, 85_000, since=50),  # as many as ever, about
     ],
 )
-def test_a_source_that_keeps_up_is_healthy(job: JobFigures) -> None:
+def test_a_source_that_keeps_up_is_healthy(job: JobStats) -> None:
     assert rules(job) == []
 
 
-def grown(*mebibytes: int) -> JobFigures:
-    return JobFigures(NOW, ago(60), state_bytes=tuple(one << 20 for one in mebibytes))
+def grown(*mebibytes: int) -> JobStats:
+    return JobStats(NOW, ago(60), state_bytes=tuple(one << 20 for one in mebibytes))
 
 
 def test_state_that_grows_all_day_is_told() -> None:
@@ -281,17 +279,17 @@ def test_state_that_grows_all_day_is_told() -> None:
         grown(*range(1, 10)),  # next to nothing
     ],
 )
-def test_state_of_healthy_jobs_may_grow(job: JobFigures) -> None:
+def test_state_of_healthy_jobs_may_grow(job: JobStats) -> None:
     assert rules(job) == []
 
 
 def test_a_job_that_does_not_run_yet_is_not_judged_by_its_figures() -> None:
     ill = joined(source(900, 0), source(500, 6))
-    late = CheckpointFigures(5000, ago(50))
+    late = CheckpointStats(5000, ago(50))
     assert not rules(replace(ill, runs_since_ms=None, checkpoints=late))
 
 
 def test_records_that_are_put_aside_are_counted() -> None:
-    assert diagnose(JobFigures(NOW)) == ()
-    (finding,) = diagnose(JobFigures(NOW, put_aside=1204))
+    assert diagnose(JobStats(NOW)) == ()
+    (finding,) = diagnose(JobStats(NOW, dead_letter=1204))
     assert finding.sentence == "1,204 records are put aside: a function fails on them"

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from flowyarn_engine.jobmanager.jobmaster.health_monitor import Examiner
+from flowyarn_engine.jobmanager.jobmaster.health_monitor import JobHealthMonitor
 from flowyarn_engine.jobmanager.jobmaster.job_master import JobMaster
 from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
 from flowyarn_engine.jobmanager.jobmaster.metric_history import SPAN_MS, STEP_MS, Trend, VertexPoint
@@ -23,7 +23,7 @@ class Watched:
     """A job whose tasks run, looked at once a minute of time that is not the job's own."""
 
     def __init__(self, graph: str = "clicks*1 -HASH-> count*2") -> None:
-        self.driver, self.examiner = JobDriver(), Examiner()
+        self.driver, self.examiner = JobDriver(), JobHealthMonitor()
         self.now = 0
         self.driver.run(f"job {graph}")
         self.driver.run("start")

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from flowyarn.datastream.externalized_checkpoint_retention import ExternalizedCheckpointRetention
 from flowyarn_engine.checkpoint.coordinator import CheckpointSettings
 from flowyarn_engine.checkpoint.messages import (
-    FolderMade,
-    MakeFolder,
+    DirectoryCreated,
+    MakeDirectory,
     NotPublished,
     Published,
     Savepoint,
@@ -44,7 +44,7 @@ from tests.unit.engine.jobmanager.graphs import graph, vertex_id
 SETTINGS = JobCheckpointSettings(
     schedule=CheckpointSettings(interval_ms=1),
     exactly_once=True,
-    folder="/checkpoints/job",
+    directory="/checkpoints/job",
     parent="",
     shared=True,
     inline_bytes_max=1,
@@ -95,7 +95,7 @@ def test_a_job_that_failed_says_where_its_last_checkpoint_is() -> None:
     driver.run("storage published 1")
     driver.run("source/0 FAILED ValueError: bad")
     assert driver.master is not None and driver.master.failures.root is not None
-    assert SETTINGS.folder in driver.master.failures.root.failure.hint
+    assert SETTINGS.directory in driver.master.failures.root.failure.hint
 
 
 class JobDriver:
@@ -164,20 +164,22 @@ class JobDriver:
                 event = self.operator_event(first)
                 if word == "answer":
                     return jm.CoordinatorEvent(event)
-                return jm.SlotSaid(more, pb.FromSlot(operator_event=event), self.now)
+                return jm.SlotMessageReceived(more, pb.FromSlot(operator_event=event), self.now)
             case "storage":
-                return jm.StorageSaid(self.stored(first, more), self.now)
+                return jm.StorageResult(self.stored(first, more), self.now)
             case "said":
-                return jm.CoordinatorsSaid(self.coordinators_say(first, int(more or 0)), self.now)
+                return jm.CoordinatorNotification(
+                    self.coordinators_say(first, int(more or 0)), self.now
+                )
             case "next":
                 return jm.CheckpointDue(self.now)
             case "woke":
                 asks = pb.StoodStill(allocation_id=self.slots[int(first) - 1])
-                return jm.SlotSaid(more, pb.FromSlot(stood_still=asks), self.now)
+                return jm.SlotMessageReceived(more, pb.FromSlot(stood_still=asks), self.now)
             case "wish":
                 savepoint = Savepoint(
                     request_id=rest,
-                    folder="" if more else "/mine",
+                    directory="" if more else "/mine",
                     stop=first in ("stop", "cancel", "parallelism"),
                     drain=first == "drain",
                     cancel=first == "cancel",
@@ -200,7 +202,7 @@ class JobDriver:
             case "refused":
                 return StorageRefused(run, self.why(more))
             case "made":
-                return FolderMade(int(more))
+                return DirectoryCreated(int(more))
             case "published":
                 return Published(int(more), self.now)
         return NotPublished(int(more), "the disk is full", self.now)
@@ -215,7 +217,7 @@ class JobDriver:
         )
         return pb.FromSlot(coordinator_snapshot=cut)
 
-    def task_says(self, task: str, word: str, checkpoints: list[int]) -> jm.SlotSaid:
+    def task_says(self, task: str, word: str, checkpoints: list[int]) -> jm.SlotMessageReceived:
         attempt, resource_id = self.attempt(task)
         checkpoint_id = max(checkpoints, default=0)
         if word == "ended":
@@ -238,7 +240,7 @@ class JobDriver:
                 snapshot=snapshot.SerializeToString(),
             )
             message = pb.FromSlot(checkpoint_acknowledged=acknowledged)
-        return jm.SlotSaid(resource_id, message, self.now)
+        return jm.SlotMessageReceived(resource_id, message, self.now)
 
     def report(self, line: str) -> jm.TaskReported:
         task, state, *why = line.split(" ", 2)
@@ -310,7 +312,7 @@ class JobDriver:
                 return f"StartCoordinators{after}"
             case jm.ToCoordinators():
                 kind = command.message.WhichOneof("message")
-                if kind in ("cut_coordinators", "notify_checkpoint", "commit"):
+                if kind in ("snapshot_coordinators", "notify_checkpoint", "commit"):
                     return f"coordinators: {self.show_checkpoint(command.message)}"
                 news = getattr(command.message, kind)
                 return f"coordinators: {kind} {news.subtask_index}#{news.attempt_number}"
@@ -367,8 +369,8 @@ class JobDriver:
                 return f"end {' '.join(map(self.name, message.end_sources.attempt_ids))}"
             case "close_tasks":
                 return f"close {' '.join(map(self.name, message.close_tasks.attempt_ids))}"
-            case "cut_coordinators":
-                return f"cut for {message.cut_coordinators.checkpoint_id}"
+            case "snapshot_coordinators":
+                return f"cut for {message.snapshot_coordinators.checkpoint_id}"
         texts = [text.decode() for one in message.commit.operators for text in one.committables]
         return f"commit {message.commit.checkpoint_id}: {', '.join(texts)}"
 
@@ -377,14 +379,14 @@ class JobDriver:
             case OpenStorage():
                 self.runs = action.run
                 return "open" + " for the first time" * action.first
-            case MakeFolder():
-                return f"make folder {action.checkpoint_id}"
+            case MakeDirectory():
+                return f"make directory {action.checkpoint_id}"
             case PublishMetadata():
                 self.published[action.checkpoint_id] = action.metadata
-                copy = " and a copy" if action.savepoint and action.savepoint.folder else ""
+                copy = " and a copy" if action.savepoint and action.savepoint.directory else ""
                 return f"publish {action.checkpoint_id}{copy}"
             case DiscardSavepoint():
-                return f"discard {action.folder}"
+                return f"discard {action.directory}"
             case MarkCommitted():
                 return f"{action.checkpoint_id} is committed"
             case Sweep():

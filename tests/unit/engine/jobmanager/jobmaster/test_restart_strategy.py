@@ -6,23 +6,23 @@ from flowyarn_engine.jobmanager.jobmaster.restart_strategy import (
     ExponentialDelay,
     FailureRate,
     FixedDelay,
-    GiveUp,
     NoRestart,
-    Repetition,
+    RepeatedFailureDetector,
     Restart,
+    RestartLimitReached,
     TaskFailed,
 )
 
 
 def test_without_a_strategy_the_first_failure_is_the_last() -> None:
-    assert isinstance(NoRestart().handle(TaskFailed(0)), GiveUp)
+    assert isinstance(NoRestart().handle(TaskFailed(0)), RestartLimitReached)
 
 
 def test_fixed_delay_counts_attempts() -> None:
     strategy = FixedDelay(attempts=2, delay_ms=100)
     assert strategy.handle(TaskFailed(0)) == Restart(100)
     assert strategy.handle(TaskFailed(10**9)) == Restart(100)
-    assert strategy.handle(TaskFailed(10**9)) == GiveUp(
+    assert strategy.handle(TaskFailed(10**9)) == RestartLimitReached(
         "restarted 2 times (restart-strategy.fixed-delay.attempts)"
     )
 
@@ -32,7 +32,7 @@ def test_failure_rate_forgets_what_is_long_past() -> None:
     assert strategy.handle(TaskFailed(0)) == Restart(5)
     assert strategy.handle(TaskFailed(900)) == Restart(5)
     assert strategy.handle(TaskFailed(1_000)) == Restart(5)
-    assert isinstance(strategy.handle(TaskFailed(1_500)), GiveUp)
+    assert isinstance(strategy.handle(TaskFailed(1_500)), RestartLimitReached)
 
 
 def test_exponential_delay_grows_to_its_limit_and_begins_again_after_a_quiet_time() -> None:
@@ -52,11 +52,11 @@ def test_jitter_spreads_restarts() -> None:
 def test_exponential_delay_may_have_an_end() -> None:
     strategy = ExponentialDelay(Random(1), attempts=1)
     assert isinstance(strategy.handle(TaskFailed(0)), Restart)
-    assert isinstance(strategy.handle(TaskFailed(1)), GiveUp)
+    assert isinstance(strategy.handle(TaskFailed(1)), RestartLimitReached)
 
 
 def test_a_mistake_that_comes_again_and_again_is_hopeless() -> None:
-    repetition = Repetition()
+    repetition = RepeatedFailureDetector()
     said = [repetition.is_hopeless(at_ms, 7) for at_ms in (0, 2_000, 4_000, 6_000)]
     assert said == [False, False, False, True]
     assert not repetition.is_hopeless(7_000, 8), "a checkpoint was complete in between"

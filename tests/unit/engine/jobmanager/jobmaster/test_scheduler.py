@@ -11,7 +11,11 @@ from hypothesis import strategies as st
 
 from flowyarn_engine.graph.channels import consumers_of, producers_of
 from flowyarn_engine.jobmanager.jobmaster.execution_graph import ExecutionGraph
-from flowyarn_engine.jobmanager.jobmaster.scheduler import Deployments, required_slots, slot_of
+from flowyarn_engine.jobmanager.jobmaster.scheduler import (
+    TaskDeploymentDescriptorFactory,
+    required_slots,
+    slot_of,
+)
 from flowyarn_engine.network.producers import Producers
 from flowyarn_engine.rpc import control_pb2 as pb
 from flowyarn_engine.rpc.slot_addresses import pack
@@ -49,7 +53,7 @@ def deployments(line: str) -> str:
     addresses = {key: pb.DataAddress(slot_id=f"{key.group}{key.index}") for key in keys}
     source_of = {edge.index: executions.vertices[edge.source] for edge in executions.graph.edges}
     lines = [f"slots: {' '.join(address.slot_id for address in addresses.values())}"]
-    wiring = Deployments(executions)
+    wiring = TaskDeploymentDescriptorFactory(executions)
     for subtask in executions.subtasks():
         deployment = wiring.of(subtask)
         own = addresses[slot_of(subtask)].slot_id

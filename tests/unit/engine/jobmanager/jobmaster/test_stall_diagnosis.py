@@ -7,14 +7,14 @@ from typing import Any
 import pytest
 
 from flowyarn_engine.jobmanager.jobmaster.diagnosis import (
-    BlockedFigures,
-    CheckpointFigures,
+    BlockedStats,
+    CheckpointStats,
     Input,
-    JobFigures,
-    LateFigures,
-    StorageFigures,
-    SubtaskFigures,
-    VertexFigures,
+    JobStats,
+    LateStats,
+    StorageStats,
+    SubtaskStats,
+    VertexStats,
     diagnose,
 )
 
@@ -25,26 +25,26 @@ MIB = 1 << 20
 def rules(source: dict[str, Any] = {}, window: dict[str, Any] = {}, **job: Any) -> list[str]:  # noqa: B006
     source = {"records_since_ms": NOW_MS, "watermark_since_ms": NOW_MS, **source}
     vertices = (
-        VertexFigures("s", "clicks", (), (SubtaskFigures(**source),)),
-        VertexFigures(
-            "w", "window", (Input("s", True),), (SubtaskFigures(awaits_event_time=True, **window),)
+        VertexStats("s", "clicks", (), (SubtaskStats(**source),)),
+        VertexStats(
+            "w", "window", (Input("s", True),), (SubtaskStats(awaits_event_time=True, **window),)
         ),
     )
-    figures = JobFigures(NOW_MS, NOW_MS - 100_000, vertices=vertices, **job)
+    figures = JobStats(NOW_MS, NOW_MS - 100_000, vertices=vertices, **job)
     return [finding.rule for finding in diagnose(figures)]
 
 
 def test_blocked_call_replaces_the_missing_checkpoint() -> None:
-    overdue = CheckpointFigures(1000)
-    assert rules(checkpoints=overdue, blocked=(BlockedFigures("a", 59_000, "f"),)) == ["checkpoint"]
-    calls = (BlockedFigures("", 60_000, "f"), BlockedFigures("a", 60_000, "f"))
+    overdue = CheckpointStats(1000)
+    assert rules(checkpoints=overdue, blocked=(BlockedStats("a", 59_000, "f"),)) == ["checkpoint"]
+    calls = (BlockedStats("", 60_000, "f"), BlockedStats("a", 60_000, "f"))
     assert rules(checkpoints=overdue, blocked=calls) == ["blocked"]
 
 
 def test_storage_is_reported_while_no_task_runs() -> None:
     def findings(duration_ms: int) -> int:
-        storage = StorageFigures("/checkpoints", "read", NOW_MS - duration_ms)
-        return len(diagnose(JobFigures(NOW_MS, storage=storage)))
+        storage = StorageStats("/checkpoints", "read", NOW_MS - duration_ms)
+        return len(diagnose(JobStats(NOW_MS, storage=storage)))
 
     assert (findings(29_000), findings(30_000)) == (0, 1)
 
@@ -71,7 +71,7 @@ def test_future_timestamp(
     ahead_days: int, stalled_ms: int, dropped: int, expected: list[str]
 ) -> None:
     watermark = NOW_MS + ahead_days * 86_400_000
-    late = LateFigures(dropped, 100, NOW_MS - 70_000, NOW_MS) if dropped else None
+    late = LateStats(dropped, 100, NOW_MS - 70_000, NOW_MS) if dropped else None
     source = {"watermark": watermark, "watermark_since_ms": NOW_MS - stalled_ms}
     assert rules(source, {"late": late}) == expected
 

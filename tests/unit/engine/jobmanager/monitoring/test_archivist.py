@@ -1,4 +1,4 @@
-"""Archives of jobs, in a folder."""
+"""Archives of jobs, in a directory."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from flowyarn.errors import StateError
 from flowyarn_engine.jobmanager.monitoring import archive
 from flowyarn_engine.jobmanager.monitoring.archivist import (
     Archivist,
-    archive_folders,
+    archive_directories,
     archived_jobs,
 )
 
@@ -32,9 +32,9 @@ def answers(job: Any) -> dict[str, Any]:
     return {"/jobs/overview": {"jobs": [summary(job.id)]}, f"/jobs/{job.id}": {"name": "prices"}}
 
 
-def publish(folder: Path, *job_ids: str) -> None:
+def publish(directory: Path, *job_ids: str) -> None:
     async def run() -> None:
-        archivist = Archivist(answers, str(folder))
+        archivist = Archivist(answers, str(directory))
         for job_id in job_ids:
             archivist.publish(SimpleNamespace(id=job_id))  # type: ignore[arg-type]
         await archivist.close()
@@ -43,17 +43,17 @@ def publish(folder: Path, *job_ids: str) -> None:
 
 
 def test_what_is_published_is_found_and_read_once(tmp_path: Path) -> None:
-    folder = tmp_path / "new" / "folder"
-    publish(folder, A, B, A)
-    assert sorted(one.name for one in folder.iterdir()) == [A, B]
-    (folder / ("c" * 32)).write_text("something else")
-    found = archived_jobs(str(folder), {})
+    directory = tmp_path / "new" / "directory"
+    publish(directory, A, B, A)
+    assert sorted(one.name for one in directory.iterdir()) == [A, B]
+    (directory / ("c" * 32)).write_text("something else")
+    found = archived_jobs(str(directory), {})
     assert sorted(found) == [A, B]
     assert found[A].answer(f"/jobs/{A}") == {"name": "prices"}
     assert found[A].answer("/jobs/another") is None
-    (folder / A).write_text("")
-    (folder / B).unlink()
-    assert archived_jobs(str(folder), found) == {A: found[A]}
+    (directory / A).write_text("")
+    (directory / B).unlink()
+    assert archived_jobs(str(directory), found) == {A: found[A]}
 
 
 @pytest.mark.parametrize("text", ["", "[]", '{"archive": []}', '{"archive": [{"path": "/"}]}'])
@@ -70,10 +70,10 @@ def test_flinks_archives_have_the_same_form() -> None:
 
 def test_the_history_server_looks_where_clusters_archive() -> None:
     values = {"jobmanager.archive.fs.dir": "/ended"}
-    assert archive_folders(Configuration({})) == []
-    assert archive_folders(Configuration(values)) == ["/ended"]
+    assert archive_directories(Configuration({})) == []
+    assert archive_directories(Configuration(values)) == ["/ended"]
     values["historyserver.archive.fs.dir"] = "/a,/b"
-    assert archive_folders(Configuration(values)) == ["/a", "/b"]
+    assert archive_directories(Configuration(values)) == ["/a", "/b"]
 
 
 def with_overview(**changes: Any) -> str:

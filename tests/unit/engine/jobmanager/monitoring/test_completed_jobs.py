@@ -8,12 +8,12 @@ from fake_cluster import FakeCluster, line_of
 
 from flowyarn_engine.jobmanager.control import control_plane as cp
 from flowyarn_engine.jobmanager.monitoring import views
-from flowyarn_engine.jobmanager.monitoring.completed_jobs import EndedJobs
+from flowyarn_engine.jobmanager.monitoring.completed_jobs import CompletedJobs
 from flowyarn_engine.rest import job_responses
 
 
 def test_an_ended_job_looks_as_before_and_is_small() -> None:
-    cluster, ended = FakeCluster(5, 4), EndedJobs()
+    cluster, ended = FakeCluster(5, 4), CompletedJobs()
     master = cluster.submit(line_of(3, 20))
     cluster.settle()
     cluster.take_checkpoint(master)

@@ -13,9 +13,9 @@ def named(*contents: bytes) -> dict[str, bytes]:
     return {hashlib.sha256(data).hexdigest(): data for data in contents}
 
 
-@pytest.fixture(params=["memory", "folder"])
+@pytest.fixture(params=["memory", "directory"])
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> BlobStore:
-    return BlobStore(tmp_path if request.param == "folder" else None)
+    return BlobStore(tmp_path if request.param == "directory" else None)
 
 
 def test_a_blob_lives_as_long_as_a_job_refers_to_it(store: BlobStore) -> None:
@@ -44,9 +44,9 @@ def test_what_is_not_what_its_name_says_is_refused(store: BlobStore) -> None:
 
 def test_a_digest_is_not_a_path(tmp_path: Path) -> None:
     (tmp_path / "outside").write_bytes(b"secret")
-    folder = tmp_path / "blobs"
-    folder.mkdir()
-    assert BlobStore(folder).get("../outside") is None
+    directory = tmp_path / "blobs"
+    directory.mkdir()
+    assert BlobStore(directory).get("../outside") is None
 
 
 def test_blobs_that_cannot_be_kept_are_a_reason_to_refuse_the_job(tmp_path: Path) -> None:

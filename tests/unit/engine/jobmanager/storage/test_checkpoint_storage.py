@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from flowyarn_engine.checkpoint import metadata
 from flowyarn_engine.checkpoint.messages import (
     Declined,
-    FolderMade,
-    MakeFolder,
+    DirectoryCreated,
+    MakeDirectory,
     NotPublished,
     Published,
     Savepoint,
@@ -51,7 +51,7 @@ class Storage:
 
     def take(self, checkpoint_id: int) -> None:
         """Take a checkpoint."""
-        assert self.ask(MakeFolder(checkpoint_id, None)) == FolderMade(checkpoint_id)
+        assert self.ask(MakeDirectory(checkpoint_id, None)) == DirectoryCreated(checkpoint_id)
         content = CheckpointMetadata(checkpoint_id=checkpoint_id)
         assert self.ask(PublishMetadata(checkpoint_id, content)) == Published(checkpoint_id, 5)
 
@@ -65,7 +65,7 @@ def open_storage(tmp_path: Path) -> Iterator[Callable[..., Storage]]:
     opened: list[Storage] = []
 
     def make(**changes: object) -> Storage:
-        settings = replace(SETTINGS, folder=str(tmp_path / "all" / "job"), **changes)
+        settings = replace(SETTINGS, directory=str(tmp_path / "all" / "job"), **changes)
         opened.append(Storage(settings))
         return opened[-1]
 
@@ -86,12 +86,12 @@ def test_a_job_goes_on_from_its_newest_complete_checkpoint(
     storage.take(1)
     storage.take(2)
     storage.storage.carry_out(MarkCommitted(2))
-    storage.ask(MakeFolder(3, None))
+    storage.ask(MakeDirectory(3, None))
     opened = storage.ask(OpenStorage(2, first=False))
     assert isinstance(opened, StorageOpened) and opened.state is not None
     assert opened.state.metadata.checkpoint_id == 2 and opened.state.committed
-    assert opened.state.folder == str(tmp_path / "all" / "job" / "chk-2")
-    assert opened.next_id == 4, "3 was used, if only for a folder"
+    assert opened.state.directory == str(tmp_path / "all" / "job" / "chk-2")
+    assert opened.next_id == 4, "3 was used, if only for a directory"
 
 
 def test_old_checkpoints_go_and_all_at_the_end(
@@ -146,22 +146,22 @@ def test_a_retained_checkpoint_starts_another_job(
         other = open_storage(savepoint=path, schedule=schedule)
         opened = other.ask(OpenStorage(1, first=True))
         assert isinstance(opened, StorageOpened) and opened.state is not None
-        assert (opened.state.folder, opened.next_id) == (str(kept), 8)
+        assert (opened.state.directory, opened.next_id) == (str(kept), 8)
 
 
 def test_a_savepoint_outlives_its_job_and_starts_another(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
-    storage, folder = open_storage(), tmp_path / "mine" / "savepoint-1"
+    storage, directory = open_storage(), tmp_path / "mine" / "savepoint-1"
     storage.ask(OpenStorage(1, first=True))
-    savepoint = Savepoint("request", str(folder))
-    assert storage.ask(MakeFolder(3, savepoint)) == FolderMade(3)
+    savepoint = Savepoint("request", str(directory))
+    assert storage.ask(MakeDirectory(3, savepoint)) == DirectoryCreated(3)
     (tmp_path / "all" / "job" / "chk-3" / "a.state").write_bytes(b"state")
     content = CheckpointMetadata(checkpoint_id=3)
     assert storage.ask(PublishMetadata(3, content, savepoint)) == Published(3, 5)
     storage.storage.carry_out(MarkCommitted(3))
     storage.close()
-    moved = folder.rename(tmp_path / "moved")
+    moved = directory.rename(tmp_path / "moved")
     assert (moved / "a.state").read_bytes() == b"state"
     opened = open_storage(savepoint=str(moved)).ask(OpenStorage(1, first=True))
     assert isinstance(opened, StorageOpened) and opened.state is not None
@@ -171,15 +171,15 @@ def test_a_savepoint_outlives_its_job_and_starts_another(
 def test_what_is_only_half_there_starts_nothing(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
-    folder = tmp_path / "mine" / "savepoint-1"
-    folder.mkdir(parents=True)
+    directory = tmp_path / "mine" / "savepoint-1"
+    directory.mkdir(parents=True)
     content = CheckpointMetadata(checkpoint_id=3, savepoint=True)
     content.operators.add().subtasks.add().sections.add(file="a.state")
-    (folder / "_metadata").write_bytes(metadata.write(content))
-    refused = open_storage(savepoint=str(folder)).ask(OpenStorage(1, first=True))
+    (directory / "_metadata").write_bytes(metadata.write(content))
+    refused = open_storage(savepoint=str(directory)).ask(OpenStorage(1, first=True))
     assert isinstance(refused, StorageRefused)
     assert refused.reason.detail == "files that are missing: a.state"
-    refused = open_storage(savepoint=str(folder.parent)).ask(OpenStorage(1, first=True))
+    refused = open_storage(savepoint=str(directory.parent)).ask(OpenStorage(1, first=True))
     assert isinstance(refused, StorageRefused)
     assert refused.reason.hint == "there are savepoints in it: savepoint-1"
 
@@ -190,15 +190,15 @@ def test_a_savepoint_without_room_is_declined_and_leaves_nothing(
     storage = open_storage()
     storage.ask(OpenStorage(1, first=True))
     (tmp_path / "file").write_text("")
-    declined = storage.ask(MakeFolder(1, Savepoint("request", str(tmp_path / "file" / "mine"))))
+    declined = storage.ask(MakeDirectory(1, Savepoint("request", str(tmp_path / "file" / "mine"))))
     assert isinstance(declined, Declined) and "file/mine" in declined.reason
     savepoint = Savepoint("request", str(tmp_path / "mine"))
-    storage.ask(MakeFolder(2, savepoint))
+    storage.ask(MakeDirectory(2, savepoint))
     (tmp_path / "mine" / "_metadata").write_text("in the way")
     content = CheckpointMetadata(checkpoint_id=2)
     refused = storage.ask(PublishMetadata(2, content, savepoint))
     assert isinstance(refused, NotPublished) and "mine/_metadata" in refused.reason
-    storage.storage.carry_out(DiscardSavepoint(savepoint.folder))
+    storage.storage.carry_out(DiscardSavepoint(savepoint.directory))
     storage.take(3)
     assert not (tmp_path / "mine").exists()
 
@@ -211,7 +211,7 @@ def test_a_path_without_a_checkpoint_is_refused(
     assert refused.reason.message == f"{tmp_path} is no checkpoint or savepoint"
 
 
-def test_a_folder_that_cannot_be_made_is_named(
+def test_a_directory_that_cannot_be_made_is_named(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     (tmp_path / "all").write_text("a file")
@@ -221,7 +221,7 @@ def test_a_folder_that_cannot_be_made_is_named(
     assert "execution.checkpointing.dir" in refused.reason.hint
 
 
-def test_so_is_the_folder_of_temporary_files_where_that_is_missing(
+def test_so_is_the_directory_of_temporary_files_where_that_is_missing(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     missing = str(tmp_path / "missing" / "mine")
@@ -230,7 +230,7 @@ def test_so_is_the_folder_of_temporary_files_where_that_is_missing(
     assert str(tmp_path / "missing") in refused.reason.message
 
 
-def test_a_folder_that_was_removed_is_told(
+def test_a_directory_that_was_removed_is_told(
     open_storage: Callable[..., Storage], tmp_path: Path
 ) -> None:
     storage = open_storage()
@@ -259,9 +259,9 @@ def test_what_the_file_system_refuses_is_told(
 ) -> None:
     storage = open_storage()
     storage.ask(OpenStorage(1, first=True))
-    storage.ask(MakeFolder(1, None))
+    storage.ask(MakeDirectory(1, None))
     (tmp_path / "all" / "job" / "chk-1").rmdir()
     published = storage.ask(PublishMetadata(1, CheckpointMetadata(checkpoint_id=1)))
     assert isinstance(published, NotPublished) and "chk-1" in published.reason
     (tmp_path / "all" / "job" / "leader-1").rmdir()
-    assert isinstance(storage.ask(MakeFolder(2, None)), Declined)
+    assert isinstance(storage.ask(MakeDirectory(2, None)), Declined)

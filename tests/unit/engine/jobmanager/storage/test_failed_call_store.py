@@ -19,7 +19,7 @@ from flowyarn_engine.rpc.control_pb2 import FailedCall
 
 
 @pytest.fixture
-def run_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def run_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("FLOW_RUN_DIR", str(tmp_path / "run"))
     return tmp_path / "run" / "failed-calls"
 
@@ -31,24 +31,24 @@ def job(number: int = 0, parallelism: int = 2) -> JobGraph:
 
 def count(number: int, subtask: int) -> FailedCall:
     """Return a subtask's report of the number of its dead-letter records."""
-    return FailedCall(put_aside=True, operator_id="f" * 32, subtask_index=subtask, number=number)
+    return FailedCall(dead_letter=True, operator_id="f" * 32, subtask_index=subtask, number=number)
 
 
-def test_the_last_calls_of_the_last_jobs_are_kept(run_folder: Path) -> None:
+def test_the_last_calls_of_the_last_jobs_are_kept(run_directory: Path) -> None:
     calls = FailedCalls({"b": b"blob"}.get)
     for number in range(CALLS_MAX + 5):
         calls.add(job(), FailedCall(text=str(number)))
-    kept = [path.read_text() for path in (run_folder / job().job_id / "calls").iterdir()]
+    kept = [path.read_text() for path in (run_directory / job().job_id / "calls").iterdir()]
     assert sorted(map(int, kept)) == list(range(5, CALLS_MAX + 5))
     for number in range(1, JOBS_MAX + 3):
         calls.add(job(number), FailedCall(text="x"))
-    assert len(list(run_folder.iterdir())) == JOBS_MAX
-    assert not (run_folder / job().job_id).exists()
+    assert len(list(run_directory.iterdir())) == JOBS_MAX
+    assert not (run_directory / job().job_id).exists()
     assert archive_of(job().job_id) is None and archive_of(job(3).job_id) is not None
 
 
 def test_dead_letter_count_sums_the_last_reports_of_current_subtasks(
-    run_folder: Path, tmp_path: Path
+    run_directory: Path, tmp_path: Path
 ) -> None:
     def graph(parallelism: int) -> JobGraph:
         graph = job(parallelism=parallelism)
@@ -57,7 +57,9 @@ def test_dead_letter_count_sums_the_last_reports_of_current_subtasks(
         return graph
 
     calls = FailedCalls({"b": b"blob"}.get)
-    assert calls.add(graph(3), count(0, 0)) == 0 and not run_folder.joinpath(job().job_id).exists()
+    assert (
+        calls.add(graph(3), count(0, 0)) == 0 and not run_directory.joinpath(job().job_id).exists()
+    )
     assert [calls.add(graph(3), count(2, subtask)) for subtask in range(3)] == [2, 4, 6]
     assert calls.add(graph(3), count(1, 0)) == 5, "a restart has retracted one record"
     assert calls.add(graph(2), count(3, 0)) == 5, "subtask 0 took over the records of subtask 2"

@@ -21,7 +21,7 @@ from flowyarn_engine.graph.job_file import APPLIED
 from flowyarn_engine.jobmanager.job_manager import JobManager
 from flowyarn_engine.jobmanager.jobmaster.job_messages import FailureRecord
 from flowyarn_engine.jobmanager.monitoring.archivist import Archivist
-from flowyarn_engine.jobmanager.storage.job_persistence import KeptJobs
+from flowyarn_engine.jobmanager.storage.job_persistence import JobPersistence
 from flowyarn_engine.jobmanager.storage.job_store import JobStore
 from flowyarn_engine.rest import job_responses
 from flowyarn_engine.rest.archive_responses import answers
@@ -35,15 +35,15 @@ JOB = "1" * 32
 
 
 async def next_leader(
-    folder: Path,
+    directory: Path,
     coordinators: CoordinatorFactory | None = None,
     begins_empty: bool = False,
     **options: str,
-) -> tuple[JobManager, KeptJobs]:
+) -> tuple[JobManager, JobPersistence]:
     """A JobManager that has taken over, without TaskManagers."""
-    store = JobStore(LocalFiles(), str(folder / "ha"))
-    kept = KeptJobs(store, store.lead())
-    options.setdefault("execution_checkpointing_dir", str(folder / "checkpoints"))
+    store = JobStore(LocalFiles(), str(directory / "ha"))
+    kept = JobPersistence(store, store.lead())
+    options.setdefault("execution_checkpointing_dir", str(directory / "checkpoints"))
     configuration = Configuration({key.replace("_", "."): one for key, one in options.items()})
     job_manager = JobManager(
         configuration,
@@ -248,7 +248,7 @@ def test_a_job_that_was_refused_late_does_not_come_back(tmp_path: Path) -> None:
         first, _ = await next_leader(tmp_path)
         jobs = [graph("source", number * 32) for number in "12"]
         for job in jobs:
-            job.configuration[APPLIED] = json.dumps({"folder": "shop", "name": "visits"})
+            job.configuration[APPLIED] = json.dumps({"directory": "shop", "name": "visits"})
         submitted = (first.submit(job, {}) for job in jobs)
         outcomes = await asyncio.gather(*submitted, return_exceptions=True)
         [refusal] = [answer for answer in outcomes if isinstance(answer, ClusterError)]

@@ -25,7 +25,7 @@ from flowyarn_engine.jobmanager.storage.job_registry import Ending, JobRegistry
 
 RESUME = {"execution.state-recovery.lost-job": "resume"}
 IGNORE = {"execution.state-recovery.lost-job": "ignore"}
-APPLIED_JOB = {APPLIED: json.dumps({"folder": "shop", "name": "ledger"})}
+APPLIED_JOB = {APPLIED: json.dumps({"directory": "shop", "name": "ledger"})}
 
 
 class Job:
@@ -41,7 +41,7 @@ class Job:
         )
         settings = checkpoint_settings(Configuration(), self.graph, yarn.storage)
         assert settings is not None
-        self.directory = settings.folder
+        self.directory = settings.directory
         self.registry = JobRegistry(
             yarn.records, self.application_id, yarn.ended.get, Configuration()
         )
@@ -50,7 +50,7 @@ class Job:
         self.store.submit()
 
     def checkpoint(self, number: int = 1) -> Job:
-        self.store.make_folder(number)
+        self.store.make_directory(number)
         self.store.publish(number, b"")
         return self
 
@@ -129,7 +129,7 @@ def test_run_and_apply_see_each_others_lost_jobs(
 
 def test_entries_of_other_manifests_do_not_block(yarn: Yarn) -> None:
     yarn.run(APPLIED_JOB).checkpoint().lose()
-    yarn.run({APPLIED: json.dumps({"folder": "other", "name": "ledger"})})
+    yarn.run({APPLIED: json.dumps({"directory": "other", "name": "ledger"})})
     assert len(yarn.records.read()) == 2
 
 

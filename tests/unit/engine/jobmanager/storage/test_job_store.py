@@ -20,8 +20,8 @@ JOB = "1" * 32
 BLOBS = {hashlib.sha256(data).hexdigest(): data for data in (b"one", b"two")}
 
 
-def leader(folder: Path) -> JobStore:
-    store = JobStore(LocalFiles(), str(folder))
+def leader(directory: Path) -> JobStore:
+    store = JobStore(LocalFiles(), str(directory))
     store.lead()
     return store
 

@@ -12,7 +12,7 @@ import pytest
 from flowyarn.common.typeinfo import Types
 from flowyarn.datastream.operator_specs import FieldAggregate
 from flowyarn.datastream.transformations import FieldKey, PartitionerKind, PartitionerSpec
-from flowyarn.records.batch import KeyNumbers, RecordBatch
+from flowyarn.records.batch import KeyIds, RecordBatch
 from flowyarn_engine.network.batch_buffer import merge
 from flowyarn_engine.network.partitioner import create_partitioner
 from flowyarn_engine.operators.aggregates.arrays import (
@@ -32,7 +32,7 @@ class Sums:
         total = aggregate_of(FieldAggregate(kind="sum", field=1))
         self.borrowed = Borrowed([table], AggregateArrays([total], [np.zeros(0, np.int64)]))
 
-    def running(self, keys: list, values: np.ndarray, given: KeyNumbers | None = None) -> Any:
+    def running(self, keys: list, values: np.ndarray, given: KeyIds | None = None) -> Any:
         numbers = self.borrowed.number(keys, given)
         if numbers is None:
             return None
@@ -48,7 +48,7 @@ def test_a_sum_is_here_or_in_the_table() -> None:
     got = sums.running([pa.array(["a", "b", "a"])], np.array([1, 2, 3]))
     assert got is not None and got.tolist() == [101, 2, 104]
     assert table.entries == {"z": 7}
-    cut = sums.borrowed.cut()
+    cut = sums.borrowed.snapshot()
     sums.borrowed.flush()
     assert table.entries == {"a": 104, "z": 7, "b": 2}
     got = sums.running([pa.array(["b", "z"])], np.array([1, 1]))

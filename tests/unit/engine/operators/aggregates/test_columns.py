@@ -37,8 +37,8 @@ def answer(aggregates, keys, face: str, batch_mode: bool) -> list:
             batch = RecordBatch.from_rows(part, type_info=KIND)
             if face == "columns":
                 batch = RecordBatch.from_columns(batch.columns(), KIND)
-            harness.feed_batch(batch)
-        harness.end()
+            harness.process_batch(batch)
+        harness.end_input()
         return harness.records
 
 
@@ -78,7 +78,7 @@ def test_many_keys_some_with_many_records(kinds, keys) -> None:
                 batch = RecordBatch.from_rows(part, type_info=kind)
                 if face == "columns":
                     batch = RecordBatch.from_columns(batch.columns(), kind)
-                harness.feed_batch(batch)
+                harness.process_batch(batch)
             answers.append(harness.records)
     assert answers[0] == answers[1] and len(answers[0]) == 7100
 
@@ -95,7 +95,7 @@ def test_state_on_disk_is_in_arrays_up_to_a_limit(backend, monkeypatch) -> None:
         for _ in range(6):
             part = [(rng.randrange(6000), rng.randrange(9)) for _ in range(2500)]
             columns = RecordBatch.from_rows(part, type_info=kind).columns()
-            harness.feed_batch(RecordBatch.from_columns(columns, kind))
+            harness.process_batch(RecordBatch.from_columns(columns, kind))
             for key, value in part:
                 sums[key] = sums.get(key, 0) + value
                 expected.append((key, sums[key]))
@@ -130,11 +130,11 @@ def test_sums_in_arrays_are_in_snapshots(width: int) -> None:
             batch = RecordBatch.from_rows(part, type_info=kind)
             if count != 5:
                 batch = RecordBatch.from_columns(batch.columns(), kind)
-            harness.feed_batch(batch)
+            harness.process_batch(batch)
             operator = next(iter(harness.chain.operators.values()))
             assert (operator._borrowed is None) == (count in (5, 10))
             for *key, value in part:
                 sums[tuple(key)] = sums.get(tuple(key), 0) + value
                 expected.append((*key, sums[tuple(key)]))
-            harness.take_over(harness.snapshot())
+            harness.restore(harness.snapshot())
         assert harness.records == expected

@@ -45,8 +45,8 @@ def test_a_function_that_changes_its_argument_does_not_change_what_was_emitted()
         return a
 
     with OperatorHarness(ReduceSpec(function=add), keys=(lambda r: r[0],)) as harness:
-        harness.feed(Row("a", 1), Row("a", 2), Row("a", 3))
-        harness.feed(Row("a", 4))
+        harness.process_elements(Row("a", 1), Row("a", 2), Row("a", 3))
+        harness.process_elements(Row("a", 4))
         assert [row[1] for row in harness.records] == [1, 3, 6, 10]
 
 
@@ -71,9 +71,9 @@ def test_batch_mode_gives_final_values_only() -> None:
     with OperatorHarness(
         ReduceSpec(function=lambda a, b: (a[0], a[1] + b[1])), keys=(lambda r: r[0],), batch=True
     ) as harness:
-        harness.feed(("a", 1), ("b", 2), ("a", 3))
+        harness.process_elements(("a", 1), ("b", 2), ("a", 3))
         assert harness.records == []
-        harness.end()
+        harness.end_input()
         assert sorted(harness.records) == [("a", 4), ("b", 2)]
 
 
@@ -91,7 +91,7 @@ def test_nan_is_one_key_wherever_it_stands(keys, batches) -> None:
     harness = OperatorHarness(spec, keys=(lambda record: record[0],)).open()
     expected: dict[str, int] = {}
     for _ in range(batches):
-        harness.feed(*[(key, 1) for key in keys])
+        harness.process_elements(*[(key, 1) for key in keys])
         for key in keys:
             name = repr(key).replace("Decimal('NaN')", "nan")
             expected[name] = expected.get(name, 0) + 1
@@ -106,13 +106,13 @@ def test_what_earlier_records_made_leaves_before_a_failure() -> None:
         ReduceSpec(function=lambda a, b: (a[0], a[1] // b[1])), keys=(FieldKey((0,)),)
     ).open()
     with pytest.raises(ZeroDivisionError):
-        harness.feed(("a", 8), ("a", 2), ("b", 1), ("a", 0), ("a", 1))
+        harness.process_elements(("a", 8), ("a", 2), ("b", 1), ("a", 0), ("a", 1))
     assert harness.records == [("a", 8), ("a", 4), ("b", 1)]
 
 
 def test_a_key_function_fails_in_its_own_words() -> None:
     with OperatorHarness(ReduceSpec(function=max), keys=(lambda r: r[0],)) as harness:
-        harness.feed(("a", 1), ("a", 2))
+        harness.process_elements(("a", 1), ("a", 2))
         with pytest.raises(IndexError) as raised:
-            harness.feed(("a", 3), ())
+            harness.process_elements(("a", 3), ())
         assert raised.traceback[-1].name == "<lambda>" and raised.value.__context__ is None

@@ -165,13 +165,13 @@ def test_integers_of_no_declared_type_have_no_limit() -> None:
     records = [("a", 2**63 - 1)] * 5
     spec = AggregateSpec(aggregates=(FieldAggregate(kind="sum", field=1),))
     with OperatorHarness(spec, keys=(KEY,)) as harness:
-        harness.feed(*records)
+        harness.process_elements(*records)
         assert harness.records[-1] == ("a", 5 * (2**63 - 1))
     counted = WindowSpec(
         assigner=GlobalWindows.create(), trigger=CountTrigger.of(5), aggregation=spec.aggregates
     )
     with OperatorHarness(counted, keys=(KEY,)) as harness:
-        harness.feed(*records)
+        harness.process_elements(*records)
         assert harness.records == [("a", 5 * (2**63 - 1))]
 
 
@@ -187,8 +187,8 @@ def faces(spec: Any, rows: list[Any], kind: Any, key: Any = KEY) -> list[list[An
                 batch = RecordBatch.from_rows(part, stamps, type_info=kind)
                 if index in columns:
                     batch = RecordBatch.from_columns(batch.columns(), kind, stamps)
-                harness.feed_batch(batch)
-            harness.end()
+                harness.process_batch(batch)
+            harness.end_input()
             answers.append(harness.records)
     return answers
 
@@ -233,8 +233,8 @@ def test_results_say_their_type_on_both_faces() -> None:
                     batch = RecordBatch.from_columns(columns, kind, array("q", [0] * 9))
                     if face == "rows":
                         batch = RecordBatch(batch.rows(), None, batch.timestamps, type_info=kind)
-                    harness.feed_batch(batch)
-                    harness.end()
+                    harness.process_batch(batch)
+                    harness.end_input()
                 assert {one.type_info for one in emitted} == {made}, (spec, face)
 
 
@@ -244,7 +244,7 @@ def test_unsigned_columns_are_of_the_next_larger_type() -> None:
     spec = AggregateSpec(aggregates=(FieldAggregate(kind="sum", field=1),))
     columns = pa.RecordBatch.from_pydict({"f0": ["a"] * 4, "f1": pa.array([200] * 4, pa.uint8())})
     with OperatorHarness(spec, keys=(KEY,)) as harness:
-        harness.feed_batch(RecordBatch.from_columns(columns, kind))
+        harness.process_batch(RecordBatch.from_columns(columns, kind))
         assert harness.records == [("a", 200), ("a", 400), ("a", 600), ("a", 800)]
 
 
@@ -258,7 +258,7 @@ def test_unsigned_columns_of_64_bits(kind) -> None:
     columns = pa.RecordBatch.from_pydict({"f0": ["a"] * 4, "f1": pa.array(values, pa.uint64())})
     answer = {"min": 1, "max": 2**64 - 1, "avg": sum(values) / 4, "sum": wrapped(sum(values), 64)}
     with OperatorHarness(spec, keys=(KEY,)) as harness:
-        harness.feed_batch(RecordBatch.from_columns(columns, types))
+        harness.process_batch(RecordBatch.from_columns(columns, types))
         assert harness.records[-1] == ("a", answer[kind], 4)
 
 
@@ -266,8 +266,8 @@ def test_unsigned_columns_of_64_bits(kind) -> None:
 def test_counts_of_a_key_of_several_fields_are_as_other_aggregates(batch_mode) -> None:
     spec = AggregateSpec(aggregates=(FieldAggregate(kind="count", field=None),))
     with OperatorHarness(spec, keys=(FieldKey((0, 1)),), batch=batch_mode) as harness:
-        harness.feed(("a", 1, 5.0), ("a", 1, 6.0))
-        harness.end()
+        harness.process_elements(("a", 1, 5.0), ("a", 1, 6.0))
+        harness.end_input()
         assert harness.records[-1] == ("a", 1, 2)
 
 
@@ -277,9 +277,9 @@ def test_a_record_without_a_number_is_named(windows, kind) -> None:
     fields = (FieldAggregate(kind=kind, field=1),)
     spec = WindowSpec(**WINDOWS[windows], aggregation=fields) if windows else None
     with OperatorHarness(spec or AggregateSpec(aggregates=fields), keys=(KEY,)) as harness:
-        harness.feed(("a", 1), ("a", 2), timestamps=[0, 0])
+        harness.process_elements(("a", 1), ("a", 2), timestamps=[0, 0])
         with pytest.raises(ProgramError, match=rf"{kind}\(1\).*NoneType") as failed:
-            harness.feed(("a", 3), ("a", None), ("a", 4), timestamps=[0, 0, 0])
+            harness.process_elements(("a", 3), ("a", None), ("a", 4), timestamps=[0, 0, 0])
     assert "('a', None)" in str(failed.value.detail)
 
 

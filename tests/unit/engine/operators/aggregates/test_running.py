@@ -101,7 +101,7 @@ def test_large_columns_give_what_rows_give_to_the_last_bit(kind, field, others) 
                 batch = RecordBatch.from_rows(rows[start : start + 3000], type_info=kind_of_rows)
                 if faces == "columns":
                     batch = RecordBatch.from_columns(batch.columns(), kind_of_rows)
-                harness.feed_batch(batch)
+                harness.process_batch(batch)
             answers.append(harness.records)
     assert answers[0] == answers[1]
     if others:
@@ -113,7 +113,7 @@ def test_several_keys_and_integers_that_wrap() -> None:
     rows = [("a", i % 2, 2**62) for i in range(4)] * 600
     with OperatorHarness(spec(("sum", 2)), keys=(FieldKey((0, 1)),)) as harness:
         columns = RecordBatch.from_rows(rows, type_info=kind).columns()
-        harness.feed_batch(RecordBatch.from_columns(columns, kind))
+        harness.process_batch(RecordBatch.from_columns(columns, kind))
         assert [row[2] for row in harness.records[:6]] == [
             2**62,
             2**62,
@@ -127,7 +127,7 @@ def test_several_keys_and_integers_that_wrap() -> None:
 def test_several_aggregates_at_once() -> None:
     aggregates = spec(("sum", 1), ("count", None), ("avg", 1), ("min", 2), ("max", 2))
     with OperatorHarness(aggregates, keys=(FieldKey((0,)),)) as harness:
-        harness.feed(("a", 1, 5.0), ("a", 4, 3.0), ("b", 7, 1.0))
+        harness.process_elements(("a", 1, 5.0), ("a", 4, 3.0), ("b", 7, 1.0))
         assert harness.records == [
             ("a", 1, 1, 1.0, 5.0, 5.0),
             ("a", 5, 2, 2.5, 3.0, 5.0),
@@ -137,14 +137,14 @@ def test_several_aggregates_at_once() -> None:
 
 def test_rows_by_name_keep_their_names() -> None:
     with OperatorHarness(spec(("sum", "n")), keys=(FieldKey(("word",)),)) as harness:
-        harness.feed(Row(word="a", n=1), Row(word="a", n=2))
+        harness.process_elements(Row(word="a", n=1), Row(word="a", n=2))
         assert harness.records == [Row(word="a", n=1), Row(word="a", n=3)]
         assert harness.records[1]._fields == ["word", "n"]
 
 
 def test_plain_values_and_callable_keys() -> None:
     with OperatorHarness(spec(("sum", None)), keys=(lambda x: x % 2,)) as harness:
-        harness.feed(1, 2, 3, 4)
+        harness.process_elements(1, 2, 3, 4)
         assert harness.records == [1, 2, 4, 6]
 
 
@@ -152,7 +152,7 @@ def test_the_first_or_the_last_among_equals() -> None:
     for first, answer in ((True, "x"), (False, "y")):
         one = AggregateSpec(aggregates=(FieldAggregate(kind="max_by", field=1, first=first),))
         with OperatorHarness(one, keys=(FieldKey((0,)),)) as harness:
-            harness.feed(("a", 3, "x"), ("a", 3, "y"))
+            harness.process_elements(("a", 3, "x"), ("a", 3, "y"))
             assert harness.records[1][2] == answer
 
 
@@ -169,16 +169,16 @@ def test_batch_mode_gives_final_records(face) -> None:
             )
             if face == "columns":
                 batch = RecordBatch.from_columns(batch.columns(), KIND)
-            harness.feed_batch(batch)
+            harness.process_batch(batch)
             assert harness.records == []
-            harness.end()
+            harness.end_input()
             assert sorted(harness.records) == answer
 
 
 def test_a_field_that_is_no_number_is_named() -> None:
     harness = OperatorHarness(spec(("sum", 1)), keys=(FieldKey((0,)),)).open()
     with pytest.raises(ProgramError, match="sum"):
-        harness.feed(("a", 1), ("a", None))
+        harness.process_elements(("a", 1), ("a", None))
 
 
 @pytest.mark.parametrize("count", [4, running.COLUMN_ROWS_MIN])
@@ -198,8 +198,8 @@ def test_what_columns_hold_in_another_form(kind: Any, values: list[Any], count: 
     rows = [(values[n % 2], 1, values[n % 3 % 2]) for n in range(count)]
     for key in ((0,), (0, 2), (1, 2)):
         with OperatorHarness(spec(("sum", 1)), keys=(FieldKey(key),)) as harness:
-            harness.feed_batch(RecordBatch.from_columns(columns_from_rows(rows, types), types))
-            harness.feed_batch(RecordBatch.from_rows(rows, type_info=types))
+            harness.process_batch(RecordBatch.from_columns(columns_from_rows(rows, types), types))
+            harness.process_batch(RecordBatch.from_rows(rows, type_info=types))
             last = {
                 repr([one[field] for field in key if field != 1]): one for one in harness.records
             }
@@ -221,6 +221,6 @@ def test_whole_records_among_several_aggregates(batch_mode, monkeypatch) -> None
     for batch in (RecordBatch.from_rows(records), RecordBatch.from_columns(columns, KIND)):
         several = spec(("max_by", 1), ("min_by", 1), ("sum", 1))
         with OperatorHarness(several, keys=(FieldKey((0,)),), batch=batch_mode) as harness:
-            harness.feed_batch(batch)
-            harness.end()
+            harness.process_batch(batch)
+            harness.end_input()
             assert harness.records == (results[2:] if batch_mode else results)

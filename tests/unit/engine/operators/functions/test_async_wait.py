@@ -71,11 +71,11 @@ def test_what_is_in_flight_is_asked_for_again_after_a_restore() -> None:
         await asyncio.sleep(3600)
 
     first = waiting(forever).open()
-    first.feed(1, 2, timestamps=[10, None])
+    first.process_elements(1, 2, timestamps=[10, None])
     snapshot = first.snapshot()
     first.chain.close()
     second = waiting(shuffled).open(snapshot)
-    second.end()
+    second.end_input()
     assert [(e.value, e.timestamp) for e in second.emitted if e.kind == "record"] == [
         (1, 10),
         (-1, 10),
@@ -90,7 +90,7 @@ def test_barriers_pass_while_the_outside_is_slow() -> None:
 
     first = waiting(forever, capacity=1).open()
     (operator,) = first.chain.operators.values()
-    first.feed(1, 2, timestamps=[10, 20])
+    first.process_elements(1, 2, timestamps=[10, 20])
     first.chain.process_watermark(20)
     assert operator.full and not first.chain.suspended
     first.chain.process_batch(RecordBatch.from_rows([4]))  # what is on its way it still takes
@@ -99,10 +99,10 @@ def test_barriers_pass_while_the_outside_is_slow() -> None:
     first.chain.close()
     second = waiting(shuffled, capacity=1).open(snapshot)
     second.chain.process_status(True)
-    second.end()
+    second.end_input()
     assert [one.value for one in second.emitted] == [1, -1, 2, -2, 20, 4, -4, True, MAX_WATERMARK]
     other = OperatorHarness(second.chain.operators["0" * 32].spec, parallelism=2).open(snapshot)
-    other.end()
+    other.end_input()
     assert other.records == [1, -1, 2, -2, 4, -4] and other.watermarks == [MAX_WATERMARK]
 
 
@@ -112,32 +112,32 @@ def test_a_function_that_fails_or_is_late_fails_the_job() -> None:
 
     harness = waiting(fail).open()
     with pytest.raises(ValueError, match="mine"):
-        harness.feed(1)
-        harness.end()
+        harness.process_elements(1)
+        harness.end_input()
 
     async def late(value):
         await asyncio.sleep(3600)
 
     harness = waiting(late, timeout_ms=10).open()
     with pytest.raises(TimeoutError, match="10 ms"):
-        harness.feed(1)
-        harness.end()
+        harness.process_elements(1)
+        harness.end_input()
 
     async def no_list(value):
         return 5
 
     harness = waiting(no_list).open()
     with pytest.raises(ProgramError, match="should be of list type\nit is 5"):
-        harness.feed(1)
-        harness.end()
+        harness.process_elements(1)
+        harness.end_input()
 
     async def nothing(value):
         return None
 
     harness = waiting(nothing).open()
     with pytest.raises(ProgramError, match="cannot be none\nthe record: 1"):
-        harness.feed(1)
-        harness.end()
+        harness.process_elements(1)
+        harness.end_input()
 
 
 def test_a_timeout_of_the_functions_own_is_an_error_as_any() -> None:
@@ -150,8 +150,8 @@ def test_a_timeout_of_the_functions_own_is_an_error_as_any() -> None:
 
     harness = waiting(Own()).open()
     with pytest.raises(TimeoutError, match="of the database"):
-        harness.feed(1)
-        harness.end()
+        harness.process_elements(1)
+        harness.end_input()
 
 
 def test_a_timeout_method_and_retries() -> None:
@@ -163,8 +163,8 @@ def test_a_timeout_method_and_retries() -> None:
             return ["late", value]
 
     with waiting(Late(), timeout_ms=10) as harness:
-        harness.feed(1)
-        harness.end()
+        harness.process_elements(1)
+        harness.end_input()
         assert harness.records == ["late", 1]
 
     class Flaky:
@@ -187,6 +187,6 @@ def test_a_timeout_method_and_retries() -> None:
         get_retry_predicate=lambda: predicate,
     )
     with waiting(Flaky(), retry_strategy=retry) as harness:
-        harness.feed(1)
-        harness.end()
+        harness.process_elements(1)
+        harness.end_input()
         assert harness.records == [3]

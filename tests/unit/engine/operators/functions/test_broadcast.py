@@ -48,7 +48,7 @@ def test_both_sides_share_broadcast_state(steps, seed) -> None:
         ),
         made,
         seed,
-        marks=False,
+        watermarks=False,
     )
 
 
@@ -61,7 +61,7 @@ def test_one_subtask_writes_broadcast_state_unless_it_may_have_ended() -> None:
         with OperatorHarness.broadcast_process(
             Keyed(), [RULES], key=lambda r: r[0], subtask_index=index, parallelism=2
         ) as harness:
-            harness.feed(("x", 1), ("y", 2), input=1)
+            harness.process_elements(("x", 1), ("y", 2), input=1)
             assert written(harness) == copies
             harness.chain.end_input(0)
             assert written(harness) == copies
@@ -81,10 +81,10 @@ def test_without_key_and_read_only() -> None:
             ctx.get_broadcast_state(MapStateDescriptor("rules", Types.STRING(), Types.LONG()))
 
     with OperatorHarness.broadcast_process(Plain(), [RULES]) as harness:
-        harness.one("a")
-        harness.one(5, input=1)
-        harness.watermark(7)
-        harness.one("b")
+        harness.process_element("a")
+        harness.process_element(5, input=1)
+        harness.process_watermark(7)
+        harness.process_element("b")
         assert harness.records == [("a", None, -(2**63)), ("b", 5, 7)]
 
 
@@ -98,7 +98,7 @@ def test_an_undeclared_descriptor_is_refused() -> None:
 
     harness = OperatorHarness.broadcast_process(Wrong(), [RULES]).open()
     with pytest.raises(StateError, match="other"):
-        harness.one(1, input=1)
+        harness.process_element(1, input=1)
 
 
 def test_the_broadcast_side_reaches_the_state_of_every_key() -> None:
@@ -120,11 +120,11 @@ def test_the_broadcast_side_reaches_the_state_of_every_key() -> None:
 
     with OperatorHarness.broadcast_process(Reset(), [RULES], key=lambda r: r[0]) as harness:
         for key in "aabaaab":
-            harness.one((key, 0))
-        harness.one(("x", 1), input=1)
-        harness.one(("x", 1), input=1)
-        harness.one(("x", 1), input=1)
-        harness.one(("a", 0))
+            harness.process_element((key, 0))
+        harness.process_element(("x", 1), input=1)
+        harness.process_element(("x", 1), input=1)
+        harness.process_element(("x", 1), input=1)
+        harness.process_element(("a", 0))
         assert harness.records[-4:] == [
             [("a", 5), ("b", 2)],
             [("a", 2), ("b", 1)],
@@ -139,6 +139,6 @@ def test_the_broadcast_side_has_no_current_key() -> None:
             yield self.count.value()
 
     with OperatorHarness.broadcast_process(Wrong(), [RULES], key=lambda r: r[0]) as harness:
-        harness.one(("a", 0))
+        harness.process_element(("a", 0))
         with pytest.raises(StateError, match="no current key"):
-            harness.one(("x", 1), input=1)
+            harness.process_element(("x", 1), input=1)

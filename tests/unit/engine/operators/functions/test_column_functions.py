@@ -269,7 +269,7 @@ def test_an_error_is_that_of_the_function_and_its_record() -> None:
 
 
 def test_one_option_turns_it_off(counted: list[int]) -> None:
-    off = {"python.column-functions.enabled": "false"}
+    off = {"python.vectorization.enabled": "false"}
     harness = OperatorHarness(MapSpec(function=lambda r: r[1] + 1), configuration=off)
     assert columns(harness, [("a", 1, 1.0)]) == [2]
     assert counted == []
@@ -309,7 +309,7 @@ def test_reduce_keeps_to_columns_and_gives_its_state_back(monkeypatch: pytest.Mo
     ]
     assert columns(harness, [("a", 1, 0.0), ("d", 1, 0.0)])[5:] == [("a", 9, 1.25), ("d", 1, 0.0)]
     assert made == [True, True]
-    harness.one(("a", 1, 1.0))  # a row: the state is in the table again
+    harness.process_element(("a", 1, 1.0))  # a row: the state is in the table again
     assert harness.records[7:] == [("a", 10, 2.25)]
     assert columns(harness, [("a", 1, 0.0), ("b", 1, 0.0)])[8:] == [("a", 11, 2.25), ("b", 3, 0.5)]
     assert made == [True, True, True]

@@ -71,11 +71,11 @@ SPECS = [
 @pytest.mark.parametrize("spec", SPECS, ids=lambda spec: type(spec).__name__)
 def test_the_others_are_there(spec: OperatorSpec, timed: bool) -> None:
     inputs = 2 if type(spec).__name__.startswith("Co") else 1
-    options = {"task.failed-records.put-aside": "10"}
+    options = {"task.dead-letter.max-records": "10"}
     with OperatorHarness(spec, keys=(None,) * inputs, configuration=options) as harness:
         times = range(1001, 1008) if timed else None
-        harness.feed(*range(1, 8), timestamps=times, input=inputs - 1)
+        harness.process_elements(*range(1, 8), timestamps=times, input=inputs - 1)
         assert harness.records == [1, 2, 4, 5, 7]
-        assert len(harness.put_aside) == 2
+        assert len(harness.dead_letter) == 2
         (operator,) = harness.chain.operators.values()
         assert operator.failed_at_ms == (1006 if timed else None)  # type: ignore[attr-defined]

@@ -47,7 +47,7 @@ def test_nan_is_one_key() -> None:
         spec = ReduceSpec(function=lambda a, b: (a[0], a[1] + b[1]))
         with OperatorHarness(spec, keys=(key,)) as harness:
             for _ in range(3):
-                harness.feed((float("nan"), 1), (float("nan"), 1))
+                harness.process_elements((float("nan"), 1), (float("nan"), 1))
             return [row[1] for row in harness.records]
 
     assert sums(FieldKey((0,))) == sums(lambda row: row[0]) == [1, 2, 3, 4, 5, 6]
@@ -64,7 +64,7 @@ def test_state_of_other_keys_is_refused(backend) -> None:
         return harness
 
     with sums(Types.LONG()) as harness:
-        harness.feed((1, 1))
+        harness.process_elements((1, 1))
         snapshot = harness.snapshot()
     other = sums(Types.STRING())
     with pytest.raises(StateError, match="the key of .* was saved as Long, and is declared as Str"):
@@ -72,5 +72,5 @@ def test_state_of_other_keys_is_refused(backend) -> None:
     other.chain.close()
     for key_types in ((Types.LONG(),), ()):
         with sums(*key_types).open(snapshot) as harness:
-            harness.feed((1, 1))
+            harness.process_elements((1, 1))
             assert harness.records == [(1, 2)]

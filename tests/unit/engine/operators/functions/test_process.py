@@ -113,11 +113,11 @@ def test_a_timer_set_for_the_past_waits_until_time_goes_on_also_after_a_restore(
             yield timestamp, ctx.timer_service().current_watermark()
 
     with OperatorHarness.keyed_process(Past(), lambda r: 0) as harness:
-        harness.watermark(10)
-        harness.feed(3, 11)
-        harness.take_over(harness.snapshot())
+        harness.process_watermark(10)
+        harness.process_elements(3, 11)
+        harness.restore(harness.snapshot())
         assert harness.records == [] and harness.watermarks == [10]
-        harness.watermark(11)
+        harness.process_watermark(11)
         assert harness.records == [(3, 11), (11, 11)]
 
 
@@ -136,7 +136,7 @@ def test_a_map_takes_pairs_too_as_in_pyflink(expires) -> None:
             yield sorted(self.state.items())
 
     with OperatorHarness.keyed_process(Pairs(), lambda r: 0) as harness:
-        harness.one({"a": 1, "b": 2})
+        harness.process_element({"a": 1, "b": 2})
         assert harness.records == [[("a", 1), ("b", 2)]]
 
 
@@ -152,10 +152,10 @@ def test_when_a_batch_ends_every_timer_fires_and_none_is_set_any_more() -> None:
             yield timestamp, ctx.time_domain().name
 
     with OperatorHarness.keyed_process(Again(), lambda r: r, batch=True) as harness:
-        harness.one("a")
+        harness.process_element("a")
         harness.advance_time(100)
         assert harness.records == [], "time stands until then"
-        harness.end()
+        harness.end_input()
         assert harness.records == [(20, "EVENT_TIME"), (10, "PROCESSING_TIME")]
 
 
@@ -187,18 +187,20 @@ def test_history_in_time_order_is_what_the_stream_has_said(seed: int) -> None:
     payments = [((rng.choice("abc"), rng.randrange(9)), time) for time in times]
     with OperatorHarness.keyed_process(Recent(), lambda r: r[0]) as stream:
         for payment, time in payments:
-            stream.watermark(time - 1)
-            stream.one(payment, time)
-        stream.end()
-    in_time = {"execution.batch.in-time-order": "true"}
+            stream.process_watermark(time - 1)
+            stream.process_element(payment, time)
+        stream.end_input()
+    in_time = {"execution.batch.interleave-timers": "true"}
     rng.shuffle(payments)
     with OperatorHarness.keyed_process(
         Recent(), lambda r: r[0], batch=True, configuration=in_time
     ) as history:
         for start in range(0, 200, 30):
             piece = payments[start : start + 30]
-            history.feed(*(one for one, _ in piece), timestamps=[time for _, time in piece])
-        history.end()
+            history.process_elements(
+                *(one for one, _ in piece), timestamps=[time for _, time in piece]
+            )
+        history.end_input()
     said = [
         sorted(h.records, key=lambda r: (r[0], r[2], r[1] != "then")) for h in (stream, history)
     ]
@@ -219,10 +221,10 @@ def test_timers_fire_in_the_order_of_their_times_and_once() -> None:
             yield timestamp, ctx.timestamp(), ctx.timer_service().current_watermark()
 
     with OperatorHarness.keyed_process(Timers(), lambda r: r) as harness:
-        harness.one("k")
-        harness.watermark(9)
+        harness.process_element("k")
+        harness.process_watermark(9)
         assert harness.records == []
-        harness.watermark(100)
+        harness.process_watermark(100)
         assert harness.records == [(10, 10, 100), (20, 20, 100), (25, 25, 100), (30, 30, 100)]
         assert [e.timestamp for e in harness.emitted if e.kind == "record"] == [10, 20, 25, 30]
         assert harness.emitted[-1].value == 100
@@ -236,12 +238,12 @@ def test_a_process_function_without_key_has_time_but_no_timers_and_no_state() ->
                 ctx.timer_service().register_event_time_timer(1)
 
     with OperatorHarness.process(Plain()) as harness:
-        harness.one("a", 5)
-        harness.watermark(3)
-        harness.one("b")
+        harness.process_element("a", 5)
+        harness.process_watermark(3)
+        harness.process_element("b")
         assert harness.records == [("a", 5, -(2**63)), ("b", None, 3)]
         with pytest.raises(StateError, match="not keyed"):
-            harness.one("timer")
+            harness.process_element("timer")
 
     class Stateful(MapFunction):
         def open(self, runtime_context):
@@ -264,7 +266,7 @@ def test_a_map_function_on_a_keyed_stream_has_state() -> None:
             return value, self.count.value()
 
     with OperatorHarness(MapSpec(function=Count()), keys=(lambda r: r,)) as harness:
-        harness.feed("a", "b", "a")
+        harness.process_elements("a", "b", "a")
         assert harness.records == [("a", 1), ("b", 1), ("a", 2)]
 
 
@@ -292,7 +294,7 @@ def test_side_outputs_of_tuples_and_of_many_results() -> None:
     with OperatorHarness(
         ProcessSpec(function=Tags()), keys=(None,), side_outputs=["odd"]
     ) as harness:
-        harness.feed(3000, 3)
+        harness.process_elements(3000, 3)
         assert len(harness.records) == 1502 and len(harness.side_output("odd")) == 1501
 
 
@@ -332,7 +334,7 @@ def test_two_keyed_inputs_share_state_and_timers(records, seed) -> None:
         ),
         made,
         seed,
-        marks=False,
+        watermarks=False,
     )
 
 
@@ -346,7 +348,7 @@ def test_what_earlier_records_made_leaves_before_a_failure(timed) -> None:
     harness = OperatorHarness.process(Inverse()).open()
     stamps = array("q", [10, 20, 30]) if timed else None
     with pytest.raises(ZeroDivisionError):
-        harness.feed_batch(RecordBatch.from_rows([1, 0, 2], stamps))
+        harness.process_batch(RecordBatch.from_rows([1, 0, 2], stamps))
     assert harness.records == [1, 1, 0]
     times = [one.timestamp for one in harness.emitted]
     assert times == ([10, 10, 20] if timed else [None] * 3)
@@ -358,6 +360,6 @@ def test_a_timer_beyond_the_end_of_time_is_refused() -> None:
             ctx.timer_service().register_event_time_timer(value)
 
     harness = OperatorHarness.keyed_process(Never(), key=lambda value: 0).open()
-    harness.feed(2**63 - 1)
+    harness.process_elements(2**63 - 1)
     with pytest.raises(ProgramError, match="beyond the end of time"):
-        harness.feed(2**63)
+        harness.process_elements(2**63)

@@ -34,7 +34,7 @@ def test_a_function_knows_where_it_runs() -> None:
         cached_files={"words": "/tmp/words"},
         configuration={"pipeline.global-job-parameters": "input:a.txt,x:y"},
     ) as harness:
-        harness.one(0)
+        harness.process_element(0)
         assert harness.records == [
             ("Map", "Map (2/4)#0", 1, 4, 128, 0, "a.txt", "nowhere", "/tmp/words", 1)
         ]

@@ -90,7 +90,7 @@ def test_every_row_operator_gives_the_same_however_records_are_cut(records, seed
 )
 def test_results_for_a_side_output_go_there_as_in_pyflink(spec, is_read) -> None:
     with OperatorHarness(spec, side_outputs=["odd"] if is_read else []) as harness:
-        harness.feed(1, 2, 3)
+        harness.process_elements(1, 2, 3)
         if is_read:
             assert (harness.records, harness.side_output("odd")) == ([2], [1, 3])
         else:
@@ -99,13 +99,13 @@ def test_results_for_a_side_output_go_there_as_in_pyflink(spec, is_read) -> None
 
 def test_map_keeps_timestamps() -> None:
     with OperatorHarness(MapSpec(function=lambda x: x + 1)) as harness:
-        harness.feed(1, 2, timestamps=[10, None])
+        harness.process_elements(1, 2, timestamps=[10, None])
         assert [(e.value, e.timestamp) for e in harness.emitted] == [(2, 10), (3, None)]
 
 
 def test_flat_map_results_have_the_timestamp_of_their_record() -> None:
     with OperatorHarness(FlatMapSpec(function=lambda x: [x] * x)) as harness:
-        harness.feed(2, 0, 1, timestamps=[10, 20, 30])
+        harness.process_elements(2, 0, 1, timestamps=[10, 20, 30])
         assert [(e.value, e.timestamp) for e in harness.emitted] == [(2, 10), (2, 10), (1, 30)]
 
 
@@ -144,13 +144,13 @@ def test_a_watermark_waits_behind_suspended_work() -> None:
 
 def test_an_output_is_converted_and_a_mismatch_names_the_operator() -> None:
     with OperatorHarness(MapSpec(function=lambda x: x), output_type=Types.SHORT()) as harness:
-        harness.one(np.int64(5))
+        harness.process_element(np.int64(5))
         assert list(map(type, harness.records)) == [int]
         with pytest.raises(TypeMismatchError, match="Map") as caught:
-            harness.one(43878)
+            harness.process_element(43878)
         assert "43878" in str(caught.value)
         with pytest.raises(TypeMismatchError, match="Map") as caught:
-            harness.one("text")
+            harness.process_element("text")
         assert "text" in str(caught.value)
         assert harness.chain.failed_operator == "Map"
 
@@ -163,7 +163,7 @@ def test_the_failing_operator_is_named() -> None:
         MapSpec(function=lambda x: x), FilterSpec(function=fail), MapSpec(function=lambda x: x)
     ) as harness:
         with pytest.raises(ValueError, match="mine"):
-            harness.one(1)
+            harness.process_element(1)
         assert harness.chain.failed_operator == "Filter"
 
 
@@ -181,7 +181,7 @@ def test_project_picks_fields_of_rows_and_of_columns() -> None:
     )
     assert [e.value for e in emitted if e.kind == "record"] == [(2, 1), (4, 3), (6, 5)]
     with OperatorHarness(ProjectSpec(fields=(1,))) as harness:
-        harness.feed((1, "a"), (2, "b"))
+        harness.process_elements((1, "a"), (2, "b"))
         assert harness.records == [("a",), ("b",)]
 
 
@@ -202,7 +202,7 @@ def test_split_sends_to_one_several_or_no_output() -> None:
     with OperatorHarness(
         SplitSpec(selector=select), side_outputs=["even", "odd", "all"]
     ) as harness:
-        harness.feed(0, 1, 2, 3, 4)
+        harness.process_elements(0, 1, 2, 3, 4)
         assert harness.side_output("even") == [2, 4]
         assert harness.side_output("odd") == harness.side_output("all") == [1, 3]
 
@@ -217,7 +217,7 @@ def test_map_batches_takes_and_gives_arrow() -> None:
         return pa.record_batch([pc.multiply(batch.column(0), 2)], names=["f0"])
 
     with OperatorHarness(MapBatchesSpec(function=double)) as harness:
-        harness.feed_batch(
+        harness.process_batch(
             RecordBatch.from_columns(
                 pa.record_batch([pa.array([1, 2])], names=["f0"]), Types.LONG()
             )
@@ -241,7 +241,7 @@ def stops(value: object) -> object:
 @pytest.mark.parametrize("stamp", [None, 7])
 def test_a_stop_iteration_of_the_users_is_an_error_and_not_the_end_of_the_batch(spec, stamp):
     with OperatorHarness(spec) as harness, pytest.raises((StopIteration, RuntimeError)):
-        harness.feed(1, 2, timestamps=stamp and [stamp, stamp])
+        harness.process_elements(1, 2, timestamps=stamp and [stamp, stamp])
 
 
 class AtZero(Exception):
@@ -278,7 +278,7 @@ def test_what_earlier_records_made_leaves_before_a_failure(make, timed, keyed) -
     harness = OperatorHarness(make(function=Keyed() if keyed else function), keys=keys).open()
     stamps = array("q", [10, 20, 30]) if timed else None
     with pytest.raises(AtZero):
-        harness.feed_batch(RecordBatch.from_rows([5, 6, 0, 7], stamps))
+        harness.process_batch(RecordBatch.from_rows([5, 6, 0, 7], stamps))
     assert harness.records == [5, 6]
     assert [one.timestamp for one in harness.emitted] == ([10, 20] if timed else [None, None])
 
@@ -288,10 +288,10 @@ def test_a_key_selector_that_fails_fails_where_no_key_is_needed_too(make) -> Non
     function = iter if make is FlatMapSpec else str
     harness = OperatorHarness(make(function=function), keys=(fails_at_zero,)).open()
     with pytest.raises(AtZero):
-        harness.feed_batch(RecordBatch.from_rows([0]))
+        harness.process_batch(RecordBatch.from_rows([0]))
 
 
 def test_flat_map_cuts_what_is_long_and_takes_what_is_none() -> None:
     harness = OperatorHarness(FlatMapSpec(function=lambda x: None if x < 0 else [x] * x)).open()
-    harness.feed(-1, 2, 5000, 0, 1)
+    harness.process_elements(-1, 2, 5000, 0, 1)
     assert harness.records == [2] * 2 + [5000] * 5000 + [1]

@@ -102,13 +102,13 @@ def names(committables):
 
 def test_committables_are_repeated_until_a_checkpoint_is_complete():
     harness = harness_of(TwoPhase(), checkpointed=True)
-    harness.feed("a")
+    harness.process_elements("a")
     harness.advance_time(1000)
-    harness.feed("b")
+    harness.process_elements("b")
     assert names(committables_of(harness.snapshot())) == (["a"], [])
     harness.advance_time(1000)
     assert names(committables_of(harness.snapshot())) == (["a", "b"], [])
-    harness.feed("c")
+    harness.process_elements("c")
     harness.advance_time(1000)
     harness.notify_complete()
     assert names(committables_of(harness.snapshot())) == (["c"], []), "only what is not complete"
@@ -117,19 +117,19 @@ def test_committables_are_repeated_until_a_checkpoint_is_complete():
 
 def test_writer_state_comes_back():
     harness = harness_of(TwoPhase(), checkpointed=True)
-    harness.feed("a")
+    harness.process_elements("a")
     snapshot = harness.snapshot()
-    harness.feed("lost")
-    harness.take_over(snapshot)
+    harness.process_elements("lost")
+    harness.restore(snapshot)
     harness.advance_time(1000)
     assert names(committables_of(harness.snapshot())) == (["a"], [])
 
 
 def test_the_end_of_the_input_waits_for_a_checkpoint():
     harness = harness_of(TwoPhase(), checkpointed=True)
-    harness.feed("a")
+    harness.process_elements("a")
     harness.snapshot()
-    harness.end()
+    harness.end_input()
     harness.notify_complete()  # of before the end
     assert harness.events == []
     snapshot = harness.snapshot()
@@ -146,9 +146,9 @@ class CleansUp(TwoPhase):
 
 def test_who_cleans_up_has_to_know_the_state():
     harness = harness_of(CleansUp(), checkpointed=True)
-    harness.feed("a")
+    harness.process_elements("a")
     harness.advance_time(1000)
-    harness.feed("b")
+    harness.process_elements("b")
     assert names(committables_of(harness.snapshot())) == (["a"], ["b"])
 
 
@@ -156,9 +156,9 @@ def test_without_checkpoints_all_is_sent_at_the_end(monkeypatch):
     monkeypatch.setattr(sink_operator, "EVENT_BYTES_MAX", 100)
     harness = harness_of(TwoPhase())
     records = [f"record {number}" for number in range(10)]
-    harness.feed(*records)
+    harness.process_elements(*records)
     assert not harness.events
-    harness.end()
+    harness.end_input()
     payloads = [payload for _, payload in harness.events]
     assert {payload[:1] for payload in payloads[:-1]} == {MORE} and payloads[-1][:1] == LAST
     sent = [one for payload in payloads for one in pickle.loads(payload[1:])]
@@ -175,14 +175,14 @@ def endless(refuse=0, **options):
 
 def test_an_endless_stream_is_committed_as_it_comes():
     harness = endless(configuration={"sink.commit-interval": "2500 ms"})
-    harness.feed("a")
+    harness.process_elements("a")
     harness.advance_time(2000)
     assert world == [], "nobody asked, and the interval is not over"
     harness.advance_time(1000)
     assert world == ["a"]
-    harness.feed("b", "full")
+    harness.process_elements("b", "full")
     assert world == ["a", "b", "full"]
-    harness.feed("c")
+    harness.process_elements("c")
     harness.advance_time(2500)
     assert world == ["a", "b", "full", "c"]
 
@@ -190,8 +190,8 @@ def test_an_endless_stream_is_committed_as_it_comes():
 @pytest.mark.parametrize("refuse", [0, 2])
 def test_an_endless_stream_that_ends_all_the_same(refuse):
     harness = endless(refuse)
-    harness.feed("a")
-    harness.end()
+    harness.process_elements("a")
+    harness.end_input()
     assert world == ["a"]
     harness.chain.close()
     assert world == ["a", "closed"]
@@ -199,29 +199,29 @@ def test_an_endless_stream_that_ends_all_the_same(refuse):
 
 def test_an_endless_stream_that_cannot_be_committed_at_its_end():
     harness = endless(refuse=1000)
-    harness.feed("a", "b")
+    harness.process_elements("a", "b")
     with pytest.raises(FlowyarnError, match="could not commit 2 results"):
-        harness.end()
+        harness.end_input()
 
 
 def test_what_an_endless_stream_has_left_is_committed_when_it_is_cancelled():
     harness = endless()
     assert harness.chain.completes
-    harness.feed("a")
+    harness.process_elements("a")
     harness.chain.close()
     assert world == ["a", "closed"]
     harness = harness_of(TwoPhase())
     assert not harness.chain.completes
-    harness.feed("b")
+    harness.process_elements("b")
     harness.chain.close()
     assert world == ["a", "closed", "closed"], "an input that ends is shown as a whole, or not"
 
 
 def test_what_a_writer_that_failed_has_left_is_not_committed():
     harness = endless()
-    harness.feed("a")
+    harness.process_elements("a")
     with pytest.raises(ValueError, match="mine"):
-        harness.feed("bad")
+        harness.process_elements("bad")
     harness.chain.close()
     assert world == ["closed"]
 
@@ -241,8 +241,8 @@ class PlainWriter(SinkWriter):
 
 def test_a_sink_of_one_phase():
     harness = harness_of(Plain())
-    harness.watermark(5)
-    harness.feed("a", timestamps=[7])
-    harness.feed("b")
+    harness.process_watermark(5)
+    harness.process_elements("a", timestamps=[7])
+    harness.process_elements("b")
     assert world == [5, ("a", 7, 5), ("b", None, 5)]
-    harness.end()
+    harness.end_input()

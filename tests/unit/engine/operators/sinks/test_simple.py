@@ -31,13 +31,13 @@ def test_print_prefix(capsys, identifier, parallelism, prefix):
     spec = PrintSpec(sink_identifier=identifier)
     harness = OperatorHarness(spec, parallelism=parallelism, subtask_index=parallelism - 1)
     with harness:
-        harness.feed("a", ("b", 1), None)
+        harness.process_elements("a", ("b", 1), None)
     assert capsys.readouterr().out == f"{prefix}a\n{prefix}('b', 1)\n{prefix}None\n"
 
 
 def test_print_to_error(capsys):
     with OperatorHarness(PrintSpec(to_error=True)) as harness:
-        harness.feed("a")
+        harness.process_elements("a")
     assert capsys.readouterr().err == "a\n"
 
 
@@ -59,7 +59,7 @@ def test_typed_records_look_as_in_java(capsys, type_info, value, text):
 
 def test_discard():
     with OperatorHarness(DiscardSpec()) as harness:
-        harness.feed(1, 2)
+        harness.process_elements(1, 2)
     assert harness.records == []
 
 
@@ -88,9 +88,9 @@ class Recording(RichSinkFunction):
 def test_sink_function():
     with OperatorHarness(LegacySinkSpec(function=Recording())) as harness:
         operator = harness.chain.operators["0" * 32]
-        harness.feed("a")
-        harness.watermark(5)
-        harness.feed("b", "c", timestamps=[7, None])
+        harness.process_elements("a")
+        harness.process_watermark(5)
+        harness.process_elements("b", "c", timestamps=[7, None])
         seen = operator.spec.function.seen
         none = -(2**63)
         now = harness.clock.now_ms()
@@ -102,7 +102,7 @@ def test_a_callable_as_sink():
     seen = []
     harness = OperatorHarness(LegacySinkSpec(function=seen.append))
     with harness:
-        harness.feed(1, 2)
+        harness.process_elements(1, 2)
         got = harness.chain.operators["0" * 32].spec.function.__self__
     assert got == [1, 2]
 
@@ -145,15 +145,15 @@ def chunks_of(snapshot):
 
 def test_with_checkpoints_the_client_gets_what_is_in_a_complete_one():
     with OperatorHarness(CollectSpec(), checkpointed=True) as harness:
-        harness.feed(1, 2)
+        harness.process_elements(1, 2)
         assert chunks_of(harness.snapshot()) == [[1, 2]]
-        harness.feed(3)
+        harness.process_elements(3)
         assert chunks_of(harness.snapshot()) == [[1, 2], [3]], "the first was not complete"
-        harness.feed(4)
+        harness.process_elements(4)
         harness.notify_complete()
         snapshot = harness.snapshot()
         assert chunks_of(snapshot) == [[4]]
-        harness.take_over(snapshot)
+        harness.restore(snapshot)
         assert chunks_of(harness.snapshot()) == [], "a complete checkpoint's are the client's"
         assert harness.events == []
 
@@ -162,9 +162,9 @@ def test_with_checkpoints_collecting_is_held_up_by_checkpoints_and_by_the_client
     monkeypatch.setattr(simple_sinks, "COLLECT_HELD_BYTES_MAX", 100)
     with OperatorHarness(CollectSpec(), checkpointed=True) as harness:
         operator = harness.chain.operators["0" * 32]
-        harness.feed("x" * 60)
+        harness.process_elements("x" * 60)
         assert not operator.full
-        harness.feed("y" * 60)
+        harness.process_elements("y" * 60)
         assert operator.full and not operator.suspended and operator.awaits_checkpoint
         assert [payload for _, payload in harness.events] == [b"full"]
         harness.snapshot()
@@ -181,14 +181,14 @@ def test_with_checkpoints_collecting_is_held_up_by_checkpoints_and_by_the_client
         harness.chain.handle_event("0" * 32, b"ack")
         assert len(harness.events) == 2, "the rest came after the barrier"
         with pytest.raises(OutputError, match="too large to be collected"):
-            harness.feed("z" * 200)
+            harness.process_elements("z" * 200)
 
 
 def test_collected_chunks_are_small(monkeypatch):
     monkeypatch.setattr(simple_sinks, "COLLECT_CHUNK_BYTES", 1000)
     rows = ["x" * 300 for _ in range(10)] + ["y" * 5000]
     with OperatorHarness(CollectSpec()) as harness:
-        harness.feed(*rows)
+        harness.process_elements(*rows)
         sizes = [len(payload) for _, payload in harness.events]
         client = Collected(harness)
         client.fetch()
@@ -198,7 +198,7 @@ def test_collected_chunks_are_small(monkeypatch):
 
 def test_records_that_only_cloudpickle_knows():
     with OperatorHarness(CollectSpec()) as harness:
-        harness.feed(lambda: 42)
+        harness.process_elements(lambda: 42)
         client = Collected(harness)
         client.fetch()
     assert client.records[0]() == 42
@@ -216,4 +216,4 @@ def test_a_record_that_no_message_can_carry_is_refused(monkeypatch):
     with OperatorHarness(CollectSpec()) as harness:
         monkeypatch.setattr(harness.chain.operators["0" * 32].context, "send_event", send_event)
         with pytest.raises(OutputError, match="a record of 64 MiB is too large to be collected"):
-            harness.feed(bytes(64 << 20))
+            harness.process_elements(bytes(64 << 20))

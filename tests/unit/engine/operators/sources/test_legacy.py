@@ -148,7 +148,7 @@ def test_a_barrier_falls_between_two_locked_blocks(monkeypatch):
         for number in range(50):
             harness.chain.poll(100)
             operator.prepare_barrier(CheckpointRequest(number, 0))
-            harness.settle()
+            harness.drain()
             assert len(harness.records) == 2 * operator.spec.function.position
             operator.snapshot(CheckpointRequest(number, 0))
         operator.stop()
@@ -214,7 +214,7 @@ def test_closing_does_not_wait_for_a_barrier():
     harness = harness_of(Counting()).open()
     thread = harness.chain.source._thread
     harness.chain.source.prepare_barrier(CheckpointRequest(1, 0))
-    harness.settle()
+    harness.drain()
     harness.chain.close()
     thread.join(DEADLINE_S)
     assert not thread.is_alive()

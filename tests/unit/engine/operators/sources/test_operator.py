@@ -11,7 +11,7 @@ from flowyarn.common.time import NO_TIMESTAMP, Duration
 from flowyarn.common.watermark_strategy import WatermarkGenerator, WatermarkStrategy
 from flowyarn.connectors.hybrid_source import HybridSource
 from flowyarn.connectors.lake.reader import LakeSplit
-from flowyarn.connectors.lake.source import Growth, LakeEnumerator
+from flowyarn.connectors.lake.source import IncrementalScanResult, LakeEnumerator
 from flowyarn.datastream.operator_specs import OperatorBlob, SourceSpec
 from flowyarn.errors import ConfigurationError
 from flowyarn.io.base import (
@@ -544,11 +544,11 @@ class TableSource(BlocksSource):
         context.call_async = lambda work, handler, **_: LOOKS.append(lambda: handler(work(), None))
         return LakeEnumerator(context, self, self.interval_ms, self.by_time, restored)
 
-    def leads_event_time(self, split):
+    def uses_enumerator_watermarks(self, split):
         return True
 
     def since(self, seen):
-        return Growth(len(COMMITS), COMMITS[seen or 0 :])
+        return IncrementalScanResult(len(COMMITS), COMMITS[seen or 0 :])
 
     def create_reader(self, context):
         return FileReader(context)

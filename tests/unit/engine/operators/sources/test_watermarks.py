@@ -11,13 +11,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from flowyarn.common.time import NO_TIMESTAMP, Duration
-from flowyarn.common.watermark_strategy import BatchTimes, WatermarkStrategy
+from flowyarn.common.watermark_strategy import BatchTimestampExtractor, WatermarkStrategy
 from flowyarn.records.batch import RecordBatch
 from flowyarn.system.clock import ManualClock
 from flowyarn_engine.operators.sources.watermarks import SplitWatermarks
 
 
-class Itself(BatchTimes):
+class Itself(BatchTimestampExtractor):
     """Each record is its time; None has none."""
 
     fields = frozenset({0})
@@ -51,7 +51,7 @@ class Source:
 
     def read(self, split: int, *records: int | None) -> None:
         batch = self.splits.stamp(f"{split}", RecordBatch.from_rows(list(records)))
-        marks = dict(batch.marks)
+        marks = dict(batch.watermarks)
         for index, time_ms in enumerate(records):
             self.watermark = marks.get(index, self.watermark)
             assert time_ms is None or time_ms > self.watermark, "the record is late"

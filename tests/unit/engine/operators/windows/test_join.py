@@ -48,7 +48,7 @@ def test_window_joins_however_records_are_cut(records, seed, sessions) -> None:
         ),
         timed(records),
         seed,
-        marks=False,
+        watermarks=False,
         compare=lambda emitted: sorted(emitted, key=repr),
     )
 
@@ -58,8 +58,8 @@ def test_window_joins_however_records_are_cut(records, seed, sessions) -> None:
 def test_a_window_join_is_a_join(records) -> None:
     with OperatorHarness(WindowJoinSpec(assigner=TUMBLING, function=pair), keys=KEYS) as harness:
         for left, key, value, stamp in records:
-            harness.one((key, value), stamp, input=0 if left else 1)
-        harness.end()
+            harness.process_element((key, value), stamp, input=0 if left else 1)
+        harness.end_input()
         expected = [
             ((lk, lv), (rk, rv))
             for ll, lk, lv, lt in records
@@ -75,10 +75,10 @@ def test_co_group_and_flat_join() -> None:
 
     spec = WindowJoinSpec(assigner=TUMBLING, function=group, co_group=True)
     with OperatorHarness(spec, keys=KEYS) as harness:
-        harness.one(("a", 1), 1)
-        harness.one(("a", 2), 2, input=1)
-        harness.one(("b", 3), 3, input=1)
-        harness.end()
+        harness.process_element(("a", 1), 1)
+        harness.process_element(("a", 2), 2, input=1)
+        harness.process_element(("b", 3), 3, input=1)
+        harness.end_input()
         assert sorted(harness.records) == [([], [("b", 3)]), ([("a", 1)], [("a", 2)])]
 
     class Twice(FlatJoinFunction):
@@ -86,19 +86,19 @@ def test_co_group_and_flat_join() -> None:
             return [first[1], second[1]]
 
     with OperatorHarness(WindowJoinSpec(assigner=TUMBLING, function=Twice()), keys=KEYS) as harness:
-        harness.one(("a", 1), 1)
-        harness.one(("a", 2), 2, input=1)
-        harness.end()
+        harness.process_element(("a", 1), 1)
+        harness.process_element(("a", 2), 2, input=1)
+        harness.end_input()
         assert harness.records == [1, 2]
 
 
 def test_windows_of_a_number_of_records_are_joined() -> None:
     spec = WindowJoinSpec(assigner=CountTumblingWindowAssigner.of(3), function=pair)
     with OperatorHarness(spec, keys=KEYS) as harness:
-        harness.one(("a", 1))
-        harness.one(("a", 2), input=1)
+        harness.process_element(("a", 1))
+        harness.process_element(("a", 2), input=1)
         assert harness.records == []
-        harness.one(("a", 3))
+        harness.process_element(("a", 3))
         assert harness.records == [(("a", 1), ("a", 2)), (("a", 3), ("a", 2))]
 
 
@@ -129,7 +129,7 @@ def test_an_interval_join_is_a_join(records, bounds, open_) -> None:
     lower, upper = bounds
     with interval(lower, upper, lower_inclusive=not open_) as harness:
         for left, key, value, stamp in records:
-            harness.one((key, value), stamp, input=0 if left else 1)
+            harness.process_element((key, value), stamp, input=0 if left else 1)
         expected = [
             ((lk, lv), (rk, rv), lt, rt, max(lt, rt))
             for ll, lk, lv, lt in records
@@ -147,29 +147,29 @@ def test_interval_joins_however_records_are_cut(records, bounds, seed) -> None:
         lambda room: interval(*bounds, room=room, left_late_tag="late"),
         timed(records),
         seed,
-        marks=False,
+        watermarks=False,
         side_outputs=["late"],
     )
 
 
 def test_what_cannot_be_joined_any_more_is_forgotten() -> None:
     with interval(-5, 5, left_late_tag="late") as harness:
-        harness.one(("a", 1), 10)
-        harness.one(("a", 2), 12, input=1)
+        harness.process_element(("a", 1), 10)
+        harness.process_element(("a", 2), 12, input=1)
         assert next(iter(harness.snapshot().values()))
         harness.notify_complete()
-        harness.watermark(2000)
+        harness.process_watermark(2000)
         backend = next(iter(harness.chain.operators.values())).keyed_backend()
         backend.key = "a"
         assert all(not table.keys() for table in backend._tables.values())
-        harness.one(("a", 3), 50)
+        harness.process_element(("a", 3), 50)
         assert harness.side_output("late") == [("a", 3)]
 
 
 def test_late_records_that_go_nowhere_are_counted() -> None:
     with interval(-5, 5) as harness:
-        harness.watermark(100)
-        harness.feed(("a", 1), ("a", 2), ("a", 3), timestamps=[99, 100, 7])
+        harness.process_watermark(100)
+        harness.process_elements(("a", 1), ("a", 2), ("a", 3), timestamps=[99, 100, 7])
         [operator] = harness.chain.operators.values()
         assert operator.context.metrics.counter("numLateRecordsDropped").get_count() == 2
 
@@ -177,4 +177,4 @@ def test_late_records_that_go_nowhere_are_counted() -> None:
 def test_an_interval_join_needs_timestamps() -> None:
     harness = interval(0, 1).open()
     with pytest.raises(ProgramError, match="timestamp"):
-        harness.one(("a", 1))
+        harness.process_element(("a", 1))

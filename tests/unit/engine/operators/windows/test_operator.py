@@ -240,8 +240,8 @@ def test_windows_over_columns_make_columns_and_call_nothing_for_a_record(monkeyp
             rows = [(f"k{i % 700}", i) for i in range(first, first + 1000)]
             columns = columns_from_rows(rows, kind)
             stamps = array("q", [i // 100 for i in range(first, first + 1000)])
-            harness.feed_batch(RecordBatch(None, columns, stamps, type_info=kind))
-        harness.end()
+            harness.process_batch(RecordBatch(None, columns, stamps, type_info=kind))
+        harness.end_input()
         monkeypatch.undo()
         assert sum(map(len, emitted)) == 700 * 4 + 2 * 300 or len(emitted)
         results = {row for batch in emitted for row in batch.rows()}
@@ -257,8 +257,8 @@ def test_keys_of_the_past_lose_their_numbers() -> None:
             rows = [(window * 1000 + i % 1000, 1) for i in range(2000)]
             stamps = array("q", [window * 10] * 2000)
             columns = columns_from_rows(rows, kind)
-            harness.feed_batch(RecordBatch(None, columns, stamps, type_info=kind))
-            harness.watermark(window * 10 + 9)
+            harness.process_batch(RecordBatch(None, columns, stamps, type_info=kind))
+            harness.process_watermark(window * 10 + 9)
         (operator,) = harness.chain.operators.values()
         dense = operator.windows._dense
         assert (dense is not None) == operator.keyed_backend().in_memory
@@ -284,9 +284,9 @@ def test_built_in_aggregates_of_float_columns_are_those_of_rows() -> None:
                         batch = RecordBatch.from_rows(rows[part], stamps[part], type_info=kind)
                         if columns:
                             batch = RecordBatch.from_columns(batch.columns(), kind, stamps[part])
-                        harness.feed_batch(batch)
-                        harness.watermark(start // 50 - 30)
-                    harness.end()
+                        harness.process_batch(batch)
+                        harness.process_watermark(start // 50 - 30)
+                    harness.end_input()
                     answers.append(sorted(harness.emitted, key=repr))
             assert answers[0] == answers[1] and len(answers[0]) > 50
 
@@ -299,8 +299,8 @@ def test_tumbling_windows_hold_every_record_once(records) -> None:
         expected[key, stamp // 10 * 10] += value
     with windows(ASSIGNERS[0], aggregation=add) as harness:
         for key, value, stamp in records:
-            harness.one((key, value), stamp)
-        harness.end()
+            harness.process_element((key, value), stamp)
+        harness.end_input()
         found = {
             (e.value[0], e.timestamp - 9): e.value[1] for e in harness.emitted if e.kind == "record"
         }
@@ -331,8 +331,8 @@ def test_sessions_merge(records, assigner) -> None:
 
     with windows(assigner, aggregation=Sum(), function=Bounds()) as harness:
         for key, value, stamp in records:
-            harness.one((key, value), stamp)
-        harness.end()
+            harness.process_element((key, value), stamp)
+        harness.end_input()
         assert sorted(harness.records) == sorted(expected)
 
 
@@ -343,9 +343,9 @@ def test_sessions_that_wait_are_left_alone(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr(SessionWindows, "_set_timer", lambda *a: timers.append(a) or set_timer(*a))
     with windows(ASSIGNERS[3], aggregation=add) as harness:
         for number in range(100):
-            harness.one(("a", 1), number * 100)
+            harness.process_element(("a", 1), number * 100)
         for number in range(100):
-            harness.watermark(number * 100 + 50)
+            harness.process_watermark(number * 100 + 50)
         assert len(harness.records) == 100
     assert len(timers) == 100
 
@@ -357,22 +357,22 @@ def test_staggered_windows_fire_by_their_own_ends(contents: int) -> None:
     assigner = TumblingEventTimeWindows.of(ten_ms, window_stagger=WindowStagger.NATURAL)
     with windows(assigner, clock=ManualClock(1234), **CONTENTS[contents]) as harness:
         for stamp in (3, 5, 13, 14):
-            harness.one(("a", 1), stamp)
-        harness.watermark(12)
+            harness.process_element(("a", 1), stamp)
+        harness.process_watermark(12)
         assert len(harness.records) == 1  # of the window up to 4
-        harness.watermark(13)
+        harness.process_watermark(13)
         assert len(harness.records) == 2
 
 
 def test_late_records_fire_again_and_then_go_to_the_side() -> None:
     with windows(ASSIGNERS[0], aggregation=add, allowed_lateness_ms=5, late_tag="late") as harness:
-        harness.one(("a", 1), 3)
-        harness.watermark(9)
-        harness.one(("a", 2), 4)
-        harness.watermark(13)
-        harness.one(("a", 4), 5)
-        harness.watermark(14)
-        harness.one(("a", 8), 6)
+        harness.process_element(("a", 1), 3)
+        harness.process_watermark(9)
+        harness.process_element(("a", 2), 4)
+        harness.process_watermark(13)
+        harness.process_element(("a", 4), 5)
+        harness.process_watermark(14)
+        harness.process_element(("a", 8), 6)
         assert harness.records == [("a", 1), ("a", 3), ("a", 7)]
         assert harness.side_output("late") == [("a", 8)]
         assert harness.side_emitted("late")[-1].timestamp == 6
@@ -380,19 +380,19 @@ def test_late_records_fire_again_and_then_go_to_the_side() -> None:
 
 def test_late_records_without_a_tag_are_counted() -> None:
     with windows(ASSIGNERS[0], aggregation=add) as harness:
-        harness.watermark(100)
-        harness.feed(("a", 1), ("a", 2), timestamps=[3, 4])
+        harness.process_watermark(100)
+        harness.process_elements(("a", 1), ("a", 2), timestamps=[3, 4])
         operator = next(iter(harness.chain.operators.values()))
         assert operator.context.metrics.counter("numLateRecordsDropped").get_count() == 2
 
 
 def test_window_and_global_state() -> None:
     with windows(ASSIGNERS[0], function=Described(), allowed_lateness_ms=5) as harness:
-        harness.one(("a", 1), 3)
-        harness.watermark(9)
-        harness.one(("a", 2), 4)
-        harness.one(("a", 5), 15)
-        harness.watermark(30)
+        harness.process_element(("a", 1), 3)
+        harness.process_watermark(9)
+        harness.process_element(("a", 2), 4)
+        harness.process_element(("a", 5), 15)
+        harness.process_watermark(30)
         assert harness.records == [
             ("a", 0, [("a", 1)], 1, 1),
             ("a", 0, [("a", 1), ("a", 2)], 2, 2),
@@ -402,9 +402,9 @@ def test_window_and_global_state() -> None:
 
 def test_per_window_state_of_sessions_is_refused() -> None:
     harness = windows(ASSIGNERS[3], function=Described()).open()
-    harness.one(("a", 1), 3)
+    harness.process_element(("a", 1), 3)
     with pytest.raises(StateError, match="merge"):
-        harness.watermark(100)
+        harness.process_watermark(100)
 
 
 @settings(max_examples=20, deadline=None)
@@ -432,7 +432,7 @@ def test_count_windows(records, seed, trigger) -> None:
 
 def test_full_count_windows_leave_nothing_behind() -> None:
     with windows(CountTumblingWindowAssigner.of(2), function=Listed()) as harness:
-        harness.feed(*[("a", i) for i in range(10)])
+        harness.process_elements(*[("a", i) for i in range(10)])
         assert len(harness.records) == 5
         tables = next(iter(harness.chain.operators.values())).keyed_backend()._tables
         assert dict(tables["_counted"].items()) == {"a": (10, None)}
@@ -442,9 +442,9 @@ def test_processing_time_windows_and_sessions() -> None:
     with windows(
         TumblingProcessingTimeWindows.of(Time.milliseconds(10)), aggregation=add
     ) as harness:
-        harness.one(("a", 1))
+        harness.process_element(("a", 1))
         harness.advance_time(5)
-        harness.one(("a", 2))
+        harness.process_element(("a", 2))
         assert harness.records == []
         harness.advance_time(5)
         assert harness.records == [("a", 3)]
@@ -452,7 +452,7 @@ def test_processing_time_windows_and_sessions() -> None:
         ProcessingTimeSessionWindows.with_gap(Time.milliseconds(10)), aggregation=add
     ) as harness:
         for _ in range(3):
-            harness.one(("a", 1))
+            harness.process_element(("a", 1))
             harness.advance_time(8)
         assert harness.records == []
         harness.advance_time(8)
@@ -471,9 +471,9 @@ def test_open_windows_await_event_time(assigner: object, awaits: bool) -> None:
     with windows(assigner, aggregation=add) as harness:
         (operator,) = harness.chain.operators.values()
         assert not operator.awaits_event_time()
-        harness.one(("a", 1), 3)
+        harness.process_element(("a", 1), 3)
         assert operator.awaits_event_time() is awaits
-        harness.watermark(100)
+        harness.process_watermark(100)
         assert not operator.awaits_event_time()
 
 
@@ -488,15 +488,15 @@ def test_open_windows_await_event_time(assigner: object, awaits: bool) -> None:
 )
 def test_restored_windows_of_processing_time_fire_when_it_comes(assigner: object) -> None:
     with windows(assigner, aggregation=add) as harness:
-        harness.one(("a", 1))
-        harness.take_over(harness.snapshot())
-        harness.one(("a", 2))
+        harness.process_element(("a", 1))
+        harness.restore(harness.snapshot())
+        harness.process_element(("a", 2))
         harness.advance_time(40)
         assert set(harness.records) == {("a", 3)}
-        harness.take_over(harness.snapshot())
+        harness.restore(harness.snapshot())
         harness.advance_time(40)
         count = len(harness.records)
-        harness.one(("a", 4))
+        harness.process_element(("a", 4))
         harness.advance_time(40)
         assert set(harness.records[count:]) == {("a", 4)}
 
@@ -507,7 +507,7 @@ def test_columns_stay_columns_in_windows_of_processing_time() -> None:
     batch = RecordBatch.from_columns(columns, kind)
     sums = (FieldAggregate(kind="sum", field=1),)
     with windows(TumblingProcessingTimeWindows.of(Time.seconds(1)), aggregation=sums) as harness:
-        harness.feed_batch(batch)
+        harness.process_batch(batch)
         backend = next(iter(harness.chain.operators.values())).keyed_backend()
         assert batch.has_rows != backend.in_memory
         harness.advance_time(1000)
@@ -521,7 +521,7 @@ def test_global_windows_with_an_evictor() -> None:
         evictor=CountEvictor.of(3),
         function=Listed(),
     ) as harness:
-        harness.feed(*[("a", i) for i in range(6)])
+        harness.process_elements(*[("a", i) for i in range(6)])
         assert [[v for _, v in row[2]] for row in harness.records] == [[0, 1], [1, 2, 3], [3, 4, 5]]
 
 
@@ -538,15 +538,15 @@ class Running(ProcessWindowFunction):
 def test_a_generator_is_in_its_own_window_when_a_record_fires_several() -> None:
     sliding = SlidingEventTimeWindows.of(Time.milliseconds(10), Time.milliseconds(5))
     with windows(sliding, trigger=CountTrigger.of(1), function=Running()) as harness:
-        harness.one(("a", 1), 7)
+        harness.process_element(("a", 1), 7)
         assert harness.records == [[5, 1], [0, 1]]
 
 
 def test_a_function_may_change_what_it_gave_with_an_evictor_too() -> None:
     tumbling = TumblingEventTimeWindows.of(Time.milliseconds(10))
     with windows(tumbling, evictor=CountEvictor.of(9), function=Running()) as harness:
-        harness.feed(("a", 1), ("a", 2), timestamps=[1, 2])
-        harness.watermark(9)
+        harness.process_elements(("a", 1), ("a", 2), timestamps=[1, 2])
+        harness.process_watermark(9)
         assert harness.records == [[0, 1], [0, 3]]
 
 
@@ -573,8 +573,8 @@ class SumInOneList(Sum):
 )
 def test_an_aggregate_may_change_what_it_gave(assigner, function) -> None:
     with windows(assigner, aggregation=SumInOneList(), function=function) as harness:
-        harness.feed(("a", 1), ("b", 2), timestamps=[1, 2])
-        harness.end()
+        harness.process_elements(("a", 1), ("b", 2), timestamps=[1, 2])
+        harness.end_input()
         given = harness.records if function is None else [one[2][0] for one in harness.records]
         assert given == [[1], [2]]
 
@@ -588,16 +588,16 @@ class EvictAll(CountEvictor):
 def test_an_evictor_may_leave_nothing(aggregation, results) -> None:
     tumbling = TumblingEventTimeWindows.of(Time.milliseconds(10))
     with windows(tumbling, evictor=EvictAll(0), aggregation=aggregation) as harness:
-        harness.one(("a", 1), 1)
-        harness.watermark(9)
+        harness.process_element(("a", 1), 1)
+        harness.process_watermark(9)
         assert harness.records == results
 
 
 def test_records_between_the_windows_may_be_late() -> None:
     sampled = SlidingEventTimeWindows.of(Time.milliseconds(2), Time.milliseconds(10))
     with windows(sampled, aggregation=add, late_tag="late") as harness:
-        harness.watermark(8)
-        harness.feed(("a", 1), ("a", 2), timestamps=[8, 9])
+        harness.process_watermark(8)
+        harness.process_elements(("a", 1), ("a", 2), timestamps=[8, 9])
         assert harness.side_output("late") == [("a", 1)]
 
 
@@ -609,8 +609,8 @@ def test_a_reduce_that_changes_its_first_record_changes_one_window(trigger) -> N
 
     assigner = SlidingEventTimeWindows.of(Time.milliseconds(10), Time.milliseconds(5))
     with windows(assigner, trigger=trigger, aggregation=add_up) as harness:
-        harness.feed(["a", 1], ["a", 2], timestamps=[5, 6])
-        harness.end()
+        harness.process_elements(["a", 1], ["a", 2], timestamps=[5, 6])
+        harness.end_input()
         assert harness.records == [["a", 3], ["a", 3]]
 
 
@@ -620,30 +620,30 @@ def test_a_continuous_trigger_fires_in_between() -> None:
         trigger=ContinuousEventTimeTrigger.of(Time.milliseconds(4)),
         aggregation=add,
     ) as harness:
-        harness.one(("a", 1), 1)
-        harness.watermark(4)
-        harness.one(("a", 1), 5)
-        harness.watermark(8)
-        harness.watermark(9)
+        harness.process_element(("a", 1), 1)
+        harness.process_watermark(4)
+        harness.process_element(("a", 1), 5)
+        harness.process_watermark(8)
+        harness.process_watermark(9)
         assert harness.records == [("a", 1), ("a", 2), ("a", 2)]
 
 
 def test_a_continuous_trigger_of_a_window_without_end_fires_once_when_the_stream_ends() -> None:
     trigger = ContinuousEventTimeTrigger.of(Time.milliseconds(4))
     with windows(GlobalWindows.create(), trigger=trigger, aggregation=add) as harness:
-        harness.one(("a", 1), 1)
-        harness.watermark(5)
-        harness.one(("a", 1), 6)
-        harness.end()
+        harness.process_element(("a", 1), 1)
+        harness.process_watermark(5)
+        harness.process_element(("a", 1), 6)
+        harness.end_input()
         assert harness.records == [("a", 1), ("a", 2)]
 
 
 def test_a_window_of_everything_may_fire_when_the_stream_ends() -> None:
     with windows(GlobalWindows.create_with_end_of_stream_trigger(), aggregation=add) as harness:
-        harness.feed(("a", 1), ("a", 2), timestamps=[1, 50])
-        harness.watermark(60)
+        harness.process_elements(("a", 1), ("a", 2), timestamps=[1, 50])
+        harness.process_watermark(60)
         assert harness.records == []
-        harness.end()
+        harness.end_input()
         assert harness.records == [("a", 3)]
 
 
@@ -658,10 +658,10 @@ class Shrinking(EventTimeSessionWindows):
 
 def test_windows_cannot_become_late_by_merging() -> None:
     with windows(Shrinking(10), trigger=CountTrigger.of(9), allowed_lateness_ms=5) as harness:
-        harness.one(("a", 1), 0)
-        harness.watermark(13)
+        harness.process_element(("a", 1), 0)
+        harness.process_watermark(13)
         with pytest.raises(ProgramError, match="Shrinking merged windows into one that is over"):
-            harness.one(("a", 1), -1)
+            harness.process_element(("a", 1), -1)
 
 
 class Slow(ProcessingTimeSessionWindows):
@@ -675,7 +675,7 @@ class Slow(ProcessingTimeSessionWindows):
 
 def test_a_session_may_end_while_it_is_merged() -> None:
     with windows(Slow(10), aggregation=add) as harness:
-        harness.feed(("a", 1), ("a", 2))
+        harness.process_elements(("a", 1), ("a", 2))
         harness.advance_time(1)
         assert harness.records == [("a", 3)]
 
@@ -688,15 +688,15 @@ def test_all_windows_and_side_outputs() -> None:
 
     spec = WindowSpec(assigner=ASSIGNERS[0], function=Both(), all_windows=True)
     with OperatorHarness(spec, keys=(lambda r: 0,), side_outputs=["count"]) as harness:
-        harness.feed(1, 2, 3, timestamps=[1, 2, 13])
-        harness.end()
+        harness.process_elements(1, 2, 3, timestamps=[1, 2, 13])
+        harness.end_input()
         assert harness.records == [0, 10] and harness.side_output("count") == [2, 1]
 
 
 def test_a_record_without_timestamp_is_refused_in_event_time() -> None:
     harness = windows(ASSIGNERS[0], aggregation=add).open()
     with pytest.raises(ProgramError, match="timestamp"):
-        harness.one(("a", 1))
+        harness.process_element(("a", 1))
 
 
 @pytest.mark.parametrize("aggregation", [None, add, Sum(), (FieldAggregate(kind="sum", field=1),)])
@@ -739,23 +739,23 @@ def test_parts_of_a_window_that_fired_and_that_did_not_become_one(again: bool) -
     parts = []
     for index, (records, watermark) in enumerate([([("a", 1), ("c", 5)], 12), ([("b", 2)], 5)]):
         with subtask(index, 2) as part:
-            part.feed(*records, timestamps=[3] * len(records))
-            part.watermark(watermark)
+            part.process_elements(*records, timestamps=[3] * len(records))
+            part.process_watermark(watermark)
             assert part.records == (records if watermark > 9 else [])
             parts.append(part.snapshot())
     whole = {operator: [*pieces, *parts[1][operator]] for operator, pieces in parts[0].items()}
     with subtask(0, 1).open(whole) as harness:
         if again:  # before time came as far as it was
-            harness.take_over(harness.snapshot())
-        harness.one(("c", 1), 4)
+            harness.restore(harness.snapshot())
+        harness.process_element(("c", 1), 4)
         if again:
-            harness.take_over(harness.snapshot())
-        harness.watermark(12)
+            harness.restore(harness.snapshot())
+        harness.process_watermark(12)
         assert sorted(harness.records) == [("b", 2), ("c", 6)]
-        harness.one(("a", 10), 4)
-        harness.one(("b", 20), 4)
+        harness.process_element(("a", 10), 4)
+        harness.process_element(("b", 20), 4)
         assert harness.records[2:] == [("a", 11), ("b", 22)]
-        harness.watermark(20)
+        harness.process_watermark(20)
         backend = next(iter(harness.chain.operators.values())).keyed_backend()
         assert not any(isinstance(name, tuple) for name in backend._tables), "nothing is left"
 
@@ -827,7 +827,7 @@ PURGING = PurgingTrigger.of(EventTimeTrigger.create())
 )
 def test_restored_windows_are_those_of_the_program_or_refused(before, now, message):
     with windows(**{"aggregation": add, **before}) as first:
-        first.one(("a", 1), 1)
+        first.process_element(("a", 1), 1)
         snapshot = first.snapshot()
     again = windows(**{"aggregation": add, **now})
     if message:
@@ -836,8 +836,8 @@ def test_restored_windows_are_those_of_the_program_or_refused(before, now, messa
         again.chain.close()
         return
     with again.open(snapshot):
-        again.one(("a", 2), 2)
-        again.end()
+        again.process_element(("a", 2), 2)
+        again.end_input()
         assert again.records == [("a", 3)]
 
 
@@ -864,21 +864,21 @@ def test_windows_change_between_the_general_and_plain_operators(backend, assigne
         rng = random.Random(part)
         for _ in range(40):
             time = rng.randrange(part * 25, part * 25 + 40)
-            harness.one((rng.choice("abc"), rng.randrange(9)), time)
+            harness.process_element((rng.choice("abc"), rng.randrange(9)), time)
 
     results = []
     general = {"trigger": trigger}
     for first, then in (({}, {}), (general, {}), *(() if counted else (({}, general),))):
         with harness(**first) as before:
             feed(before, 0)
-            before.watermark(20)
+            before.process_watermark(20)
             feed(before, 1)
             snapshot, emitted = before.snapshot(), len(before.records)
         with harness(**then).open(snapshot, 20) as after:
             feed(after, 1)
-            after.watermark(45)
+            after.process_watermark(45)
             feed(after, 2)
-            after.end()
+            after.end_input()
             results.append((emitted, sorted(map(str, after.records))))
     assert all(one == results[0] for one in results)
 
@@ -892,7 +892,7 @@ class PlainProcessingTime(ProcessingTimeTrigger):
 def test_restored_windows_of_processing_time_end(assigner, trigger) -> None:
     make = assigner.of if hasattr(assigner, "of") else assigner.with_gap
     with windows(make(Time.milliseconds(10)), aggregation=add, trigger=trigger) as before:
-        before.one(("a", 1))
+        before.process_element(("a", 1))
         snapshot = before.snapshot()
     with windows(make(Time.milliseconds(10)), aggregation=add).open(snapshot) as after:
         after.advance_time(5)

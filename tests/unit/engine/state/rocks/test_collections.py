@@ -30,8 +30,8 @@ def one(monkeypatch: pytest.MonkeyPatch) -> Iterator[RocksDBStateBackend]:
     monkeypatch.setattr(collections, "MAP_HELD_MAX", 6)
     monkeypatch.setattr(collections, "PIECE_VALUES_MAX", 3)
     monkeypatch.setattr(collections, "_PIECES_MIN", 3)
-    with tempfile.TemporaryDirectory(dir=MEMORY) as folder:
-        backend = RocksDBStateBackend(128, ManualClock(), {}, folder)
+    with tempfile.TemporaryDirectory(dir=MEMORY) as directory:
+        backend = RocksDBStateBackend(128, ManualClock(), {}, directory)
         yield backend
         backend.close()
 
@@ -70,7 +70,7 @@ def test_maps_are_dicts(one: RocksDBStateBackend, seed: int) -> None:
     whole = {key: entries for key, entries in model.items() if entries}
     assert dict(one.table("m", "map", False).items()) == whole
     again = RocksDBStateBackend(128, ManualClock(), {}, tempfile.gettempdir())
-    for piece in one.cut():
+    for piece in one.snapshot():
         again.restore(piece)
     assert dict(again.table("m", "map", False).items()) == whole
     again.close()

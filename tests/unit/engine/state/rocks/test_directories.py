@@ -1,4 +1,4 @@
-"""Folders of databases go with their processes."""
+"""Directories of databases go with their processes."""
 
 from __future__ import annotations
 
@@ -7,16 +7,16 @@ import os
 from pathlib import Path
 
 from flowyarn_engine.state.rocks import directories
-from flowyarn_engine.state.rocks.directories import DatabaseFolder
+from flowyarn_engine.state.rocks.directories import DatabaseDirectory
 
 
 def test_what_a_killed_process_left_is_removed(tmp_path: Path) -> None:
     base = str(tmp_path)
-    kept = DatabaseFolder(base)
+    kept = DatabaseDirectory(base)
     child = os.fork()
     if child == 0:
         try:
-            left = DatabaseFolder(base)
+            left = DatabaseDirectory(base)
             left.path.joinpath("db").write_bytes(b"rows")
         finally:
             os._exit(0)  # as if it were killed: nothing is cleaned up
@@ -25,7 +25,7 @@ def test_what_a_killed_process_left_is_removed(tmp_path: Path) -> None:
     being_made.mkdir()
     assert len(list(tmp_path.iterdir())) == 3
     directories._swept.clear()
-    another = DatabaseFolder(base)
+    another = DatabaseDirectory(base)
     assert set(tmp_path.iterdir()) == {kept.path, another.path, being_made}
     kept.remove()
     del another

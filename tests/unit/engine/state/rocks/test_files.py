@@ -28,8 +28,8 @@ GROUPS = 128
 KEYS = 600
 
 
-def rocks(folder: Path, key_groups: range | None = None) -> RocksDBStateBackend:
-    return RocksDBStateBackend(GROUPS, ManualClock(), {}, str(folder), key_groups)
+def rocks(directory: Path, key_groups: range | None = None) -> RocksDBStateBackend:
+    return RocksDBStateBackend(GROUPS, ManualClock(), {}, str(directory), key_groups)
 
 
 class States:
@@ -80,12 +80,12 @@ def test_either_backend_goes_on_from_files(tmp_path: Path, other: Any) -> None:
     rng = random.Random(1)
     one = States(rocks(tmp_path))
     one.change(rng, 2_000)
-    pieces = list(one.backend.cut(as_files=True))
+    pieces = list(one.backend.snapshot(as_files=True))
     expected = one.content()
     one.change(rng, 500)  # what comes later is not in it
     two = restored(other(tmp_path), pieces)
     assert two.content() == expected
-    for again in (two, restored(rocks(tmp_path), list(two.backend.cut(as_files=True)))):
+    for again in (two, restored(rocks(tmp_path), list(two.backend.snapshot(as_files=True)))):
         again.change(random.Random(2), 1_000)
     assert again.content() == two.content(), "lists go on behind what they had"
     assert sorted(again.timers.due(10_000)) == sorted(two.timers.due(10_000))
@@ -107,7 +107,7 @@ def test_key_groups_are_dealt_out_anew(tmp_path: Path) -> None:
     whole = States(rocks(tmp_path))
     whole.change(random.Random(3), 3_000)
     expected = whole.content()
-    snapshot = list(whole.backend.cut(as_files=True))
+    snapshot = list(whole.backend.snapshot(as_files=True))
     thirds = {
         groups: restored(rocks(tmp_path, groups), snapshot)
         for groups in (range(0, 43), range(43, 86), range(86, 128))
@@ -116,7 +116,7 @@ def test_key_groups_are_dealt_out_anew(tmp_path: Path) -> None:
     assert sum(len(part.value.table.keys()) for part in thirds.values()) == len(
         whole.value.table.keys()
     ), "nobody has keys of others"
-    first, second, third = (list(part.backend.cut(as_files=True)) for part in thirds.values())
+    first, second, third = (list(part.backend.snapshot(as_files=True)) for part in thirds.values())
     halves = {
         range(0, 64): restored(rocks(tmp_path, range(0, 64)), first, second),
         range(64, 128): restored(rocks(tmp_path, range(64, 128)), second, third),
@@ -132,15 +132,15 @@ def test_files_keep_their_names_from_database_to_database(tmp_path: Path) -> Non
     rng = random.Random(4)
     one = States(rocks(tmp_path))
     one.change(rng, 500)
-    [first, *_] = pieces = list(one.backend.cut(as_files=True))
+    [first, *_] = pieces = list(one.backend.snapshot(as_files=True))
     assert first.files is not None and len(first.files.names) == 1
     two = restored(rocks(tmp_path), pieces)
     two.change(rng, 10)
-    second = next(iter(two.backend.cut(as_files=True)))
+    second = next(iter(two.backend.snapshot(as_files=True)))
     assert second.files is not None
     assert len(second.files.names) == 2 and set(first.files.names) < set(second.files.names)
     one.change(rng, 10)
-    third = next(iter(one.backend.cut(as_files=True)))
+    third = next(iter(one.backend.snapshot(as_files=True)))
     assert third.files is not None
     assert set(third.files.names) & set(second.files.names) == set(first.files.names)
     for states in (one, two):
@@ -150,7 +150,7 @@ def test_files_keep_their_names_from_database_to_database(tmp_path: Path) -> Non
 def test_links_go_with_the_piece(tmp_path: Path) -> None:
     one = States(rocks(tmp_path))
     one.change(random.Random(5), 100)
-    pieces = list(one.backend.cut(as_files=True))
+    pieces = list(one.backend.snapshot(as_files=True))
     assert list(tmp_path.rglob("view-*"))
     pieces.clear()
     assert not list(tmp_path.rglob("view-*"))
@@ -161,7 +161,7 @@ def test_links_go_with_the_piece(tmp_path: Path) -> None:
 def test_files_of_a_newer_format_are_refused(tmp_path: Path, monkeypatch: Any) -> None:
     one = States(rocks(tmp_path))
     monkeypatch.setattr("flowyarn_engine.state.rocks.files.FORMAT_VERSION", 3)
-    piece = next(iter(one.backend.cut(as_files=True)))
+    piece = next(iter(one.backend.snapshot(as_files=True)))
     monkeypatch.undo()
     with pytest.raises(StateError, match="of format 3, 2 is understood"):
         database_of(piece)
@@ -180,11 +180,13 @@ def test_windows_beyond_the_short_numbers(tmp_path: Path, monkeypatch: pytest.Mo
     states = States(one)  # their tables have long numbers too
     states.change(random.Random(6), 500)
     windows, content = windows_of(one), states.content()
-    files, entries = list(one.cut(as_files=True)), list(one.cut())
+    files, entries = list(one.snapshot(as_files=True)), list(one.snapshot())
     one.drop_namespace("w", 8)
     assert not one.namespace("w", 8).keys(), "a number that is used again"
     halves = [rocks(tmp_path, range(64)), rocks(tmp_path, range(64, GROUPS))]
-    parts = [piece for half in halves for piece in restored(half, files).backend.cut(as_files=True)]
+    parts = [
+        piece for half in halves for piece in restored(half, files).backend.snapshot(as_files=True)
+    ]
     in_memory = HashMapStateBackend(GROUPS, ManualClock())
     for backend, pieces in (
         (rocks(tmp_path), files),

@@ -55,7 +55,7 @@ def test_many_more_keys_than_the_cache_holds(tmp_path: Path) -> None:
     assert sorted(table.keys()) == sorted(model)
     assert {k for chunk in table.key_chunks(100) for k in chunk} == set(model)
     one.close()
-    assert not list(tmp_path.iterdir()), "the folder goes with the backend"
+    assert not list(tmp_path.iterdir()), "the directory goes with the backend"
 
 
 def test_a_snapshot_is_written_while_state_changes(tmp_path: Path) -> None:
@@ -64,7 +64,7 @@ def test_a_snapshot_is_written_while_state_changes(tmp_path: Path) -> None:
     for key in range(500):
         one.key = key
         value.update(key)
-    pieces = one.cut()
+    pieces = one.snapshot()
     for key in range(0, 500, 2):
         one.key = key
         value.clear()
@@ -106,7 +106,7 @@ def test_a_snapshot_of_one_backend_is_understood_by_the_other(tmp_path: Path) ->
     by_window.put(1, 2)
     by_key.put(3, 4)
     two = rocks(tmp_path)
-    for piece in one.cut():
+    for piece in one.snapshot():
         two.restore(piece)
     assert two.table("m", "map", False).keys() == [True], "the key itself, not its encoding"
     two.key = 1
@@ -149,8 +149,8 @@ def test_windows_of_every_kind_have_an_encoding() -> None:
         encode_namespace(strange)
 
 
-def in_folders(setting: str) -> KeyedStateBackend:
-    """A backend that has opened its database below the configured folders."""
+def in_directories(setting: str) -> KeyedStateBackend:
+    """A backend that has opened its database below the configured directories."""
     configuration = {
         "state.backend.type": "rocksdb",
         "state.backend.rocksdb.localdir": setting,
@@ -161,20 +161,20 @@ def in_folders(setting: str) -> KeyedStateBackend:
 
 
 @pytest.mark.parametrize("setting", ["{0}/a,{0}/b", "{0}/a:{0}/b", "file://{0}/a, file:{0}/b/"])
-def test_databases_get_the_folders_in_turn(tmp_path: Path, setting: str) -> None:
-    both = [in_folders(setting.format(tmp_path)) for _ in range(2)]
+def test_databases_get_the_directories_in_turn(tmp_path: Path, setting: str) -> None:
+    both = [in_directories(setting.format(tmp_path)) for _ in range(2)]
     assert [len(list((tmp_path / name).iterdir())) for name in "ab"] == [1, 1]
     for one in both:
         one.close()
     assert [list((tmp_path / name).iterdir()) for name in "ab"] == [[], []]
 
 
-def test_a_folder_that_cannot_be_made_is_named(tmp_path: Path) -> None:
+def test_a_directory_that_cannot_be_made_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(OutputError, match="file/below"):
-        in_folders(str(tmp_path / "file" / "below"))
-    with pytest.raises(ConfigurationError, match="hdfs:///state is no local folder"):
-        in_folders(f"{tmp_path},hdfs:///state")
+        in_directories(str(tmp_path / "file" / "below"))
+    with pytest.raises(ConfigurationError, match="hdfs:///state is no local directory"):
+        in_directories(f"{tmp_path},hdfs:///state")
 
 
 def test_a_key_that_is_nan_is_found_again(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from flowyarn_engine.taskmanager.diagnostics.log_files import answer_log_request
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> str:
+def directory(tmp_path: Path) -> str:
     logs = tmp_path / "log"
     logs.mkdir()
     (logs / "tm.log").write_text("0123456789")
@@ -20,8 +20,8 @@ def folder(tmp_path: Path) -> str:
     return str(logs)
 
 
-def test_files_are_listed_with_their_sizes(folder: str) -> None:
-    chunk = answer_log_request(pb.LogRequest(request_id="7", list=True), folder)
+def test_files_are_listed_with_their_sizes(directory: str) -> None:
+    chunk = answer_log_request(pb.LogRequest(request_id="7", list=True), directory)
     assert chunk.request_id == "7"
     assert list(chunk.names) == ["tm.log", "tm.out"]
     assert list(chunk.sizes) == [10, 0]
@@ -32,9 +32,9 @@ def test_files_are_listed_with_their_sizes(folder: str) -> None:
     ("offset", "length", "data"),
     [(0, 0, b"0123456789"), (3, 4, b"3456"), (-2, 0, b"89"), (-99, 1, b"0"), (20, 5, b"")],
 )
-def test_a_part_is_read(folder: str, offset: int, length: int, data: bytes) -> None:
+def test_a_part_is_read(directory: str, offset: int, length: int, data: bytes) -> None:
     request = pb.LogRequest(name="tm.log", offset=offset, length=length)
-    chunk = answer_log_request(request, folder)
+    chunk = answer_log_request(request, directory)
     assert (chunk.data, chunk.total, chunk.missing) == (data, 10, False)
 
 
@@ -52,22 +52,24 @@ def test_a_part_is_read(folder: str, offset: int, length: int, data: bytes) -> N
         "a\0b",
     ],
 )
-def test_nothing_outside_of_the_folder_is_read(folder: str, name: str) -> None:
-    chunk = answer_log_request(pb.LogRequest(name=name), folder)
+def test_nothing_outside_of_the_directory_is_read(directory: str, name: str) -> None:
+    chunk = answer_log_request(pb.LogRequest(name=name), directory)
     assert chunk.missing
     assert chunk.data == b""
 
 
-def test_without_a_folder_there_are_no_files() -> None:
+def test_without_a_directory_there_are_no_files() -> None:
     assert answer_log_request(pb.LogRequest(name="tm.log"), "").missing
     assert not answer_log_request(pb.LogRequest(list=True), "").names
 
 
-def test_a_folder_that_vanishes_is_no_failure(folder: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_directory_that_vanishes_is_no_failure(
+    directory: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Whoever asks may be a stranger: what goes wrong must not end the TaskManager."""
 
     def rotated(self: Path, mode: str) -> None:
         raise FileNotFoundError(self)
 
     monkeypatch.setattr(Path, "open", rotated)
-    assert answer_log_request(pb.LogRequest(name="tm.log"), folder).missing
+    assert answer_log_request(pb.LogRequest(name="tm.log"), directory).missing

@@ -13,7 +13,7 @@ import pytest
 
 from flowyarn.errors import ClusterError, FlowyarnError, InputError
 from flowyarn_engine.taskmanager.process import environment_builder
-from flowyarn_engine.taskmanager.process.environment_builder import Instructions, Source, build
+from flowyarn_engine.taskmanager.process.environment_builder import BuildRequest, Source, build
 
 
 def zipped(**files: str) -> bytes:
@@ -38,27 +38,32 @@ def tarred(name: str, data: bytes, link: str = "") -> bytes:
     return buffer.getvalue()
 
 
-def source(folder: Path, name: str, data: bytes, target: str, *, stored: bool = False) -> Source:
+def source(directory: Path, name: str, data: bytes, target: str, *, stored: bool = False) -> Source:
     sha256 = hashlib.sha256(data).hexdigest()
-    path = folder / sha256
+    path = directory / sha256
     path.write_bytes(data)
     where = {"path": "", "url": path.as_uri()} if stored else {"path": str(path), "url": ""}
     return Source(sha256=sha256, name=name, target=target, **where)  # type: ignore[typeddict-item]
 
 
-def instructions(folder: Path, *archives: Source) -> Instructions:
-    return {"folder": str(folder), "archives": list(archives), "requirements": [], "python": ""}
+def instructions(directory: Path, *archives: Source) -> BuildRequest:
+    return {
+        "directory": str(directory),
+        "archives": list(archives),
+        "requirements": [],
+        "python": "",
+    }
 
 
 @pytest.mark.parametrize("stored", [False, True])
-def test_archives_are_unpacked_into_one_folder(tmp_path: Path, stored: bool) -> None:
+def test_archives_are_unpacked_into_one_directory(tmp_path: Path, stored: bool) -> None:
     one = source(tmp_path, "a.zip", zipped(**{"words.txt": "words"}), "data", stored=stored)
     two = source(tmp_path, "b.tar.gz", tarred("bin/x", b"x", link="/usr"), "data/b", stored=stored)
-    folder = build(instructions(tmp_path / "made", one, two))
-    assert (folder / "data/words.txt").read_text() == "words"
-    assert os.access(folder / "data/b/bin/x", os.X_OK)
-    assert (folder / "data/b/link").readlink() == Path("/usr")
-    assert sorted(path.name for path in folder.rglob("*") if path.name.startswith(".")) == []
+    directory = build(instructions(tmp_path / "made", one, two))
+    assert (directory / "data/words.txt").read_text() == "words"
+    assert os.access(directory / "data/b/bin/x", os.X_OK)
+    assert (directory / "data/b/link").readlink() == Path("/usr")
+    assert sorted(path.name for path in directory.rglob("*") if path.name.startswith(".")) == []
 
 
 @pytest.mark.parametrize(
@@ -80,7 +85,7 @@ def test_archives_that_are_broken_or_aim_outside_are_refused(
     assert [path.name for path in tmp_path.iterdir()] == [one["sha256"]]
 
 
-def test_a_zip_changes_no_modes_outside_of_the_folder(tmp_path: Path) -> None:
+def test_a_zip_changes_no_modes_outside_of_the_directory(tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text("ours")
     secret.chmod(0o600)
@@ -90,26 +95,26 @@ def test_a_zip_changes_no_modes_outside_of_the_folder(tmp_path: Path) -> None:
             info = zipfile.ZipInfo(name)
             info.external_attr = 0o100755 << 16
             archive.writestr(info, "theirs")
-    folder = build(
+    directory = build(
         instructions(tmp_path / "made", source(tmp_path, "a.zip", buffer.getvalue(), "data"))
     )
     assert (secret.read_text(), secret.stat().st_mode & 0o777) == ("ours", 0o600)
-    assert os.access(folder / "data/secret", os.X_OK)
+    assert os.access(directory / "data/secret", os.X_OK)
 
 
-def test_a_tar_writes_only_into_its_folder(tmp_path: Path) -> None:
+def test_a_tar_writes_only_into_its_directory(tmp_path: Path) -> None:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
         for name, mode in ((f"{tmp_path}/absolute", 0o644), ("program", 0o6777)):
             info = tarfile.TarInfo(name)
             info.mode = mode
             archive.addfile(info)
-    folder = build(
+    directory = build(
         instructions(tmp_path / "made", source(tmp_path, "a.tgz", buffer.getvalue(), "data"))
     )
     assert not (tmp_path / "absolute").exists()
-    assert (folder / f"data/{tmp_path}/absolute").is_file()
-    assert (folder / "data/program").stat().st_mode & 0o7777 == 0o755
+    assert (directory / f"data/{tmp_path}/absolute").is_file()
+    assert (directory / "data/program").stat().st_mode & 0o7777 == 0o755
 
 
 def test_a_tar_cannot_write_through_its_own_link(tmp_path: Path) -> None:
@@ -160,8 +165,8 @@ def test_requirements_that_pip_cannot_install(
     pip = tmp_path / "python"
     pip.write_text("#!/bin/sh\necho no such package >&2\nexit 1\n")
     pip.chmod(0o755)
-    wanted: Instructions = {
-        "folder": "",
+    wanted: BuildRequest = {
+        "directory": "",
         "archives": [],
         "requirements": [source(tmp_path, "requirements.txt", b"no-such", "")],
         "python": str(pip),
@@ -174,14 +179,14 @@ def test_requirements_that_pip_cannot_install(
 def test_requirements_are_installed_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     pip = tmp_path / "python"
-    # Makes the folder after --target, and leaves a trace.
+    # Makes the directory after --target, and leaves a trace.
     pip.write_text(
         f'#!/bin/sh\necho "$@" >> {tmp_path}/calls\n'
         'while [ "$1" != --target ]; do shift; done\nmkdir "$2"; touch "$2/wanted.py"\n'
     )
     pip.chmod(0o755)
-    wanted: Instructions = {
-        "folder": "",
+    wanted: BuildRequest = {
+        "directory": "",
         "archives": [],
         "requirements": [
             source(tmp_path, "requirements.txt", b"wanted", ""),
@@ -189,8 +194,8 @@ def test_requirements_are_installed_once(tmp_path: Path, monkeypatch: pytest.Mon
         ],
         "python": str(pip),
     }
-    folder = build(wanted)
-    assert (folder / "wanted.py").exists()
-    assert build(wanted) == folder
+    directory = build(wanted)
+    assert (directory / "wanted.py").exists()
+    assert build(wanted) == directory
     (call,) = (tmp_path / "calls").read_text().splitlines()
     assert "--no-index --find-links" in call

@@ -10,30 +10,30 @@ import pytest
 from flowyarn.errors import ClusterError, InputError
 from flowyarn_engine.graph.job_graph_pb2 import Environment
 from flowyarn_engine.taskmanager.process import job_environments
-from flowyarn_engine.taskmanager.process.environment_builder import Instructions, Source
+from flowyarn_engine.taskmanager.process.environment_builder import BuildRequest, Source
 from flowyarn_engine.taskmanager.process.job_environments import JobEnvironments
 
 
 class Builder:
-    """Makes folders in no time; a file in each says from what."""
+    """Makes directories in no time; a file in each says from what."""
 
     def __init__(self) -> None:
-        self.built: list[Instructions] = []
+        self.built: list[BuildRequest] = []
         self.fails = False
         self.links: dict[str, str] = {}
 
-    async def build(self, instructions: Instructions) -> Path:
+    async def build(self, instructions: BuildRequest) -> Path:
         self.built.append(instructions)
         await asyncio.sleep(0)
         if self.fails:
             raise InputError("the archive a.zip cannot be unpacked")
-        folder = Path(instructions["folder"] or "/installed")
-        if instructions["folder"]:
+        directory = Path(instructions["directory"] or "/installed")
+        if instructions["directory"]:
             for source in instructions["archives"]:
-                target = folder / source["target"]
+                target = directory / source["target"]
                 target.mkdir(parents=True)
                 (target / "python").symlink_to(self.links.get(source["target"], "/bin/sh"))
-        return folder
+        return directory
 
 
 def check(
@@ -57,11 +57,11 @@ def test_processes_share_what_is_unpacked_and_the_last_removes_it(
         )
         assert one == two
         assert len(builder.built) == 1
-        assert one.python_executable == f"{one.archives_folder}/data/python"
+        assert one.python_executable == f"{one.archives_directory}/data/python"
         environments.release(one)
-        assert Path(one.archives_folder).exists()
+        assert Path(one.archives_directory).exists()
         environments.release(two)
-        assert not Path(one.archives_folder).exists()
+        assert not Path(one.archives_directory).exists()
         environments.release(await environments.acquire(said, tmp_path))
         assert len(builder.built) == 2
 
@@ -76,8 +76,8 @@ def test_files_are_blobs_or_stored(tmp_path: Path, monkeypatch: pytest.MonkeyPat
         blob = Source(sha256="1", name="a.zip", path=str(tmp_path / "1"), url="", target="data")
         assert archives == blob
         assert (packages["path"], packages["url"]) == ("", "hdfs://h/p.tar.gz")
-        assert local.packages_folder
-        assert local.packages_folder != local.archives_folder
+        assert local.packages_directory
+        assert local.packages_directory != local.archives_directory
         assert said == Environment(
             digest="p", archives=["1:a.zip:data"], stored={"p": "hdfs://h/p.tar.gz"}
         )
@@ -91,7 +91,7 @@ def test_requirements_are_installed_with_the_jobs_interpreter(
     async def test(environments: JobEnvironments, builder: Builder) -> None:
         said = Environment(requirements="1:r.txt:2", python_executable="/usr/bin/python3")
         local = await environments.acquire(said, tmp_path)
-        assert local.packages_folder == "/installed"
+        assert local.packages_directory == "/installed"
         (built,) = builder.built
         assert built["python"] == "/usr/bin/python3"
         assert [one["sha256"] for one in built["requirements"]] == ["1", "2"]
@@ -107,7 +107,7 @@ def test_what_failed_is_tried_again(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         with pytest.raises(InputError):
             await environments.acquire(said, tmp_path)
         builder.fails = False
-        assert Path((await environments.acquire(said, tmp_path)).archives_folder).exists()
+        assert Path((await environments.acquire(said, tmp_path)).archives_directory).exists()
 
     check(tmp_path, monkeypatch, test)
 
@@ -127,8 +127,8 @@ def test_an_interpreter_that_is_not_there(
         said = Environment(archives=["1:a.zip:data"], python_executable=python)
         with pytest.raises(ClusterError, match=reason):
             await environments.acquire(said, tmp_path)
-        folders = [one for one in tmp_path.rglob("*") if one.name == "data"]
-        assert folders == []
+        directories = [one for one in tmp_path.rglob("*") if one.name == "data"]
+        assert directories == []
 
     check(tmp_path, monkeypatch, test)
 

@@ -17,10 +17,10 @@ from flowyarn_engine.taskmanager.process import slot_environment
 
 @pytest.fixture(autouse=True)
 def unchanged_process() -> Iterator[None]:
-    path, folder = list(sys.path), os.getcwd()
+    path, directory = list(sys.path), os.getcwd()
     yield
     sys.path[:] = path
-    os.chdir(folder)
+    os.chdir(directory)
 
 
 def zipped(**files: str) -> bytes:
@@ -58,16 +58,16 @@ def test_a_package_that_is_no_zip_is_named(tmp_path: Path) -> None:
         slot_environment.prepare(environment, {"1": b"no zip"}.__getitem__, tmp_path)
 
 
-def test_an_embedded_slot_has_the_programs_path_and_folder(tmp_path: Path) -> None:
-    folder = tmp_path / "program"
-    folder.mkdir()
-    environment = Environment(local_paths=["/first", "/second"], working_directory=str(folder))
+def test_an_embedded_slot_has_the_programs_path_and_directory(tmp_path: Path) -> None:
+    directory = tmp_path / "program"
+    directory.mkdir()
+    environment = Environment(local_paths=["/first", "/second"], working_directory=str(directory))
     slot_environment.prepare(environment, dict[str, bytes]().__getitem__, tmp_path)
     assert sys.path[:2] == ["/first", "/second"]
-    assert os.getcwd() == str(folder)
+    assert os.getcwd() == str(directory)
 
 
-def test_a_folder_that_is_only_on_the_clients_machine_is_not_asked_for(tmp_path: Path) -> None:
+def test_a_directory_that_is_only_on_the_clients_machine_is_not_asked_for(tmp_path: Path) -> None:
     environment = Environment(working_directory=str(tmp_path / "elsewhere"))
     slot_environment.prepare(environment, dict[str, bytes]().__getitem__, tmp_path)
     assert os.getcwd() == str(tmp_path)
@@ -78,7 +78,7 @@ def test_unpacked_archives_are_where_they_are_expected(tmp_path: Path) -> None:
     (unpacked / "data").mkdir(parents=True)
     (unpacked / "data" / "words.txt").write_text("words")
     work_dir.mkdir()
-    environment = Environment(archives_folder=str(unpacked))
+    environment = Environment(archives_directory=str(unpacked))
     slot_environment.prepare(environment, dict[str, bytes]().__getitem__, work_dir)
     assert Path("data/words.txt").read_text() == "words"
 
@@ -104,7 +104,7 @@ def test_a_jobs_packages_stand_before_the_clusters_but_not_before_the_engines(
         (tmp_path / f"{name}.py").write_text("NAME = 'the job'")
     (tmp_path / "more.pth").write_text(str(tmp_path / "more"))
     (tmp_path / "more").mkdir()
-    environment = Environment(packages_folder=str(tmp_path))
+    environment = Environment(packages_directory=str(tmp_path))
     before = list(sys.path)
     slot_environment.prepare(environment, dict[str, bytes]().__getitem__, tmp_path)
     import cloudpickle

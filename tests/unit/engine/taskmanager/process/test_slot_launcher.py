@@ -114,8 +114,8 @@ def test_a_zygote_is_told_what_its_predecessor_would_have_removed(
     class Zygote:
         def __init__(self, _: str) -> None:
             self.alive = True
-            self.folders: list[Path] = []
-            self.remove_at_end = self.folders.append
+            self.directories: list[Path] = []
+            self.remove_at_end = self.directories.append
             zygotes.append(self)
 
         def start(self) -> None:
@@ -125,11 +125,11 @@ def test_a_zygote_is_told_what_its_predecessor_would_have_removed(
     monkeypatch.setattr(slot_launcher, "ZygoteClient", Zygote)
     launcher = ProcessLauncher("python", lambda _: OutputSinks(to_stdout, to_stderr))
     a, b, c = (tmp_path / name for name in "abc")
-    for folder in (a, b, c):
-        folder.mkdir()
+    for directory in (a, b, c):
+        directory.mkdir()
     launcher.remove_at_end(a)
     launcher.remove_at_end(b)
     zygotes[0].alive = False  # killed
     a.rmdir()
     launcher.remove_at_end(c)
-    assert [zygote.folders for zygote in zygotes] == [[a, b], [a, b, c]]
+    assert [zygote.directories for zygote in zygotes] == [[a, b], [a, b, c]]

@@ -64,7 +64,7 @@ class Played:
         spec: OperatorSpec | Sequence[OperatorSpec],
         gate: Gate | None,
         *,
-        folder: str = "",
+        directory: str = "",
         inline_bytes_max: int = INLINE,
         exactly_once: bool = True,
         incremental: bool = False,
@@ -75,12 +75,12 @@ class Played:
         self.said: list[pb.FromSlot] = []
         self.woken = threading.Event()
         settings = pb.Checkpointing(
-            folder=folder,
+            directory=directory,
             exactly_once=exactly_once,
             inline_bytes_max=inline_bytes_max,
             incremental=incremental,
         )
-        stored = stored_files(0, restore.SerializeToString() if restore else b"", folder)
+        stored = stored_files(0, restore.SerializeToString() if restore else b"", directory)
         clock = self.task._clock
         self.checkpoints = TaskCheckpoints(
             self.task, settings, clock, self.said.append, self.woken.set, stored
@@ -120,9 +120,9 @@ class Played:
         return said.checkpoint_declined.reason
 
 
-def restore_of(acknowledged: pb.CheckpointAcknowledged, folder: str = "") -> TaskRestore:
+def restore_of(acknowledged: pb.CheckpointAcknowledged, directory: str = "") -> TaskRestore:
     """What the same subtask begins with after a failure."""
-    restore = TaskRestore(checkpoint_id=acknowledged.checkpoint_id, folder=folder)
+    restore = TaskRestore(checkpoint_id=acknowledged.checkpoint_id, directory=directory)
     for operator_id, subtask in snapshot_of(acknowledged).items():
         metadata = OperatorMetadata(parallelism=1, max_parallelism=128, subtasks=[subtask])
         (placement,) = place(metadata, 1)
@@ -306,14 +306,14 @@ def shared_by(acknowledged: pb.CheckpointAcknowledged) -> set[str]:
 def test_files_of_rocksdb_are_stored_once(tmp_path: Path, place: str) -> None:
     job = f"{place}{tmp_path}/job"
     files, shared = files_of(job), f"{job}/shared"
-    for folder in (shared, *(f"{job}/chk-{number}" for number in range(1, 5))):
-        files.make_folders(folder)
+    for directory in (shared, *(f"{job}/chk-{number}" for number in range(1, 5))):
+        files.make_directories(directory)
 
     def size(names: set[str]) -> int:
         return sum(len(files.read(f"{shared}/{name}")) for name in names)
 
     spec, options = CASES["state and timers on disk"]
-    options = {**options, "folder": job, "incremental": True, "inline_bytes_max": 0}
+    options = {**options, "directory": job, "incremental": True, "inline_bytes_max": 0}
     elements = stream(random.Random(7))
     unbroken = Played(spec, gate := Gate(0), **options)
     gate.elements.extend((0, element) for element in elements)
@@ -347,7 +347,7 @@ def test_files_of_rocksdb_are_stored_once(tmp_path: Path, place: str) -> None:
 
 def test_a_checkpoint_whose_shared_files_cannot_be_stored_is_declined(tmp_path: Path) -> None:
     spec, options = CASES["state and timers on disk"]
-    played = Played(spec, gate := Gate(0), folder=str(tmp_path), incremental=True, **options)
+    played = Played(spec, gate := Gate(0), directory=str(tmp_path), incremental=True, **options)
     gate.elements += [(0, timed((1, 1))), (0, BARRIER)]
     played.run()
     assert played.declined().message == f"{tmp_path}/shared does not exist"
@@ -480,7 +480,7 @@ def test_what_is_half_written_is_dropped_with_its_checkpoint(tmp_path: Path) -> 
         KeyedProcessSpec(function=RunningTotal()),
         gate := Gate(0),
         keys=[lambda n: n],
-        folder=str(tmp_path),
+        directory=str(tmp_path),
         inline_bytes_max=100,
     )
     gate.elements += [(0, timed(*((n, 1) for n in range(3000)))), (0, BARRIER)]
@@ -569,7 +569,7 @@ def test_a_function_that_fails_to_give_its_state_fails_the_task() -> None:
 
 def test_large_state_goes_to_a_file_and_comes_back(tmp_path: Path) -> None:
     (tmp_path / "chk-1").mkdir()
-    options: Any = {"keys": [lambda n: n], "folder": str(tmp_path), "inline_bytes_max": 100}
+    options: Any = {"keys": [lambda n: n], "directory": str(tmp_path), "inline_bytes_max": 100}
     first = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **options)
     gate.elements += [(0, timed(*((n, 1) for n in range(3000)))), (0, BARRIER)]
     first.run()
@@ -589,7 +589,7 @@ def test_large_state_goes_to_a_file_and_comes_back(tmp_path: Path) -> None:
 
 def test_a_damaged_file_is_named(tmp_path: Path) -> None:
     (tmp_path / "chk-1").mkdir()
-    options: Any = {"folder": str(tmp_path), "inline_bytes_max": 0}
+    options: Any = {"directory": str(tmp_path), "inline_bytes_max": 0}
     first = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **KEYED, **options)
     gate.elements += [(0, timed((1, 1))), (0, BARRIER)]
     first.run()
@@ -608,12 +608,12 @@ def test_a_checkpoint_without_a_file_of_its_state_is_named_and_not_tried_again(
 ) -> None:
     job = f"{place}{tmp_path}/job"
     files = files_of(job)
-    options: Any = {"folder": job, "inline_bytes_max": 0}
+    options: Any = {"directory": job, "inline_bytes_max": 0}
     on_disk = {**CASES["state and timers on disk"][1], **options, "incremental": True}
     for checkpoint_id, case in enumerate(({**KEYED, **options}, on_disk), 1):
         checkpoint = f"{job}/chk-{checkpoint_id}"
-        for folder in (checkpoint, f"{job}/shared"):
-            files.make_folders(folder)
+        for directory in (checkpoint, f"{job}/shared"):
+            files.make_directories(directory)
         spec = KeyedProcessSpec(function=RunningTotal())
         first = Played(spec, gate := Gate(0), **case)
         gate.elements += [(0, timed((1, 1))), (0, Barrier(checkpoint_id, 0))]
@@ -630,8 +630,8 @@ def test_a_checkpoint_without_a_file_of_its_state_is_named_and_not_tried_again(
         assert raised.value.suppresses_restarts
 
 
-def test_a_folder_that_is_missing_is_named(tmp_path: Path) -> None:
-    options: Any = {"folder": str(tmp_path), "inline_bytes_max": 0}
+def test_a_directory_that_is_missing_is_named(tmp_path: Path) -> None:
+    options: Any = {"directory": str(tmp_path), "inline_bytes_max": 0}
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **KEYED, **options)
     gate.elements += [(0, timed((1, 1))), (0, BARRIER)]
     played.run()
@@ -658,7 +658,7 @@ def test_a_full_disk_is_told_and_nothing_is_left_there(
 
     monkeypatch.setattr(state_file, "files_of", lambda _: Full())
     (tmp_path / "chk-1").mkdir()
-    options: Any = {"folder": str(tmp_path), "inline_bytes_max": 0}
+    options: Any = {"directory": str(tmp_path), "inline_bytes_max": 0}
     played = Played(KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), **KEYED, **options)
     gate.elements += [(0, timed((1, 1))), (0, BARRIER)]
     played.run()
@@ -668,7 +668,7 @@ def test_a_full_disk_is_told_and_nothing_is_left_there(
     assert list((tmp_path / "chk-1").iterdir()) == []
 
 
-def test_without_a_folder_large_state_is_declined_with_the_option() -> None:
+def test_without_a_directory_large_state_is_declined_with_the_option() -> None:
     played = Played(
         KeyedProcessSpec(function=RunningTotal()), gate := Gate(0), inline_bytes_max=10, **KEYED
     )
@@ -694,7 +694,7 @@ def test_slow_storage_holds_up_neither_records_nor_memory(
         KeyedProcessSpec(function=RunningTotal()),
         gate := Gate(0),
         keys=[lambda n: n],
-        folder=str(tmp_path),
+        directory=str(tmp_path),
         inline_bytes_max=100,
     )
     gate.elements += [(0, timed(*((n, 1) for n in range(10_000)))), (0, BARRIER)]

@@ -2,10 +2,10 @@ from __future__ import annotations
 
 import pytest
 
-from flowyarn_engine.taskmanager.snapshot.write_budget import WritingTime
+from flowyarn_engine.taskmanager.snapshot.write_budget import WriteBudget
 
 
-def written_ms(writing: WritingTime, begin_ms: float, length_ms: float, piece_ms: float) -> float:
+def written_ms(writing: WriteBudget, begin_ms: float, length_ms: float, piece_ms: float) -> float:
     """How much of a busy time is given to pieces; records take 2 ms between them."""
     now_ms, written = begin_ms, 0.0
     while now_ms < begin_ms + length_ms:
@@ -20,18 +20,18 @@ def written_ms(writing: WritingTime, begin_ms: float, length_ms: float, piece_ms
 
 @pytest.mark.parametrize("piece_ms", [0.05, 0.5, 20])
 def test_a_busy_thread_gives_a_tenth_whatever_a_piece_takes(piece_ms: float) -> None:
-    assert 90 < written_ms(WritingTime(), 5000, 1000, piece_ms) < 125
+    assert 90 < written_ms(WriteBudget(), 5000, 1000, piece_ms) < 125
 
 
 def test_an_idle_one_gives_all_and_looks_up_now_and_then() -> None:
-    writing = WritingTime()
+    writing = WriteBudget()
     writing.begin(0, busy=True)
     writing.end(500)
     assert writing.begin(500, busy=False) == 502
 
 
 def test_the_share_grows_for_what_takes_long_and_not_for_the_next() -> None:
-    writing = WritingTime()
+    writing = WriteBudget()
     written_ms(writing, 0, 60_000, 0.5)
     assert 280 < written_ms(writing, 60_000, 1000, 0.5) < 340
     assert 90 < written_ms(writing, 70_000, 1000, 0.5) < 125

@@ -6,7 +6,12 @@ from types import SimpleNamespace
 import pytest
 
 from flowyarn_engine.taskmanager.task import batch_size
-from flowyarn_engine.taskmanager.task.batch_size import COLUMN_ROWS_MAX, ROWS_MAX, BatchSize, Moment
+from flowyarn_engine.taskmanager.task.batch_size import (
+    COLUMN_ROWS_MAX,
+    ROWS_MAX,
+    BatchSize,
+    Stopwatch,
+)
 
 
 def grow(size: BatchSize, per_record_s: float, columnar: bool = False, times: int = 30) -> int:
@@ -79,13 +84,13 @@ def test_calls_too_short_to_be_measured_may_go_on_for_ever() -> None:
 
 
 def test_what_others_computed_meanwhile_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
-    started = Moment(wall_s=10.0, delayed_s=1.0)
+    started = Stopwatch(wall_s=10.0, delayed_s=1.0)
     monkeypatch.setattr(batch_size.time, "perf_counter", lambda: 10.5)
     monkeypatch.setattr(batch_size, "_schedule", SimpleNamespace(delayed_s=lambda: 1.25))
     assert started.elapsed_s() == 0.25
 
 
 def test_waiting_counts() -> None:
-    started = Moment.now()
+    started = Stopwatch.now()
     threading.Event().wait(0.002)
     assert started.elapsed_s() > 0.001

@@ -60,10 +60,10 @@ def test_mail_runs_on_behalf_of_the_task() -> None:
 
 def test_the_user_is_warned_once_by_all_slots_of_a_job(tmp_path, caplog) -> None:
     def slot(job: str) -> SlotServices:
-        folder = tmp_path / job
-        folder.mkdir(exist_ok=True)
+        directory = tmp_path / job
+        directory.mkdir(exist_ok=True)
         return SlotServices(
-            {}, True, ManualClock(), {}, print, print, work_dir="", job_dir=str(folder)
+            {}, True, ManualClock(), {}, print, print, work_dir="", job_dir=str(directory)
         )
 
     for services in (slot("a"), slot("a"), slot("b")):

@@ -1,10 +1,10 @@
 from __future__ import annotations
 
-from flowyarn_engine.taskmanager.task.fan_out_limiter import Outflow
+from flowyarn_engine.taskmanager.task.fan_out_limiter import FanOutLimiter
 from tests.unit.engine.taskmanager.tasks import Partition, rows
 
 
-def fed(outflow: Outflow, partition: Partition, wanted: int, per_row: float) -> int:
+def fed(outflow: FanOutLimiter, partition: Partition, wanted: int, per_row: float) -> int:
     """Ask how many rows to feed, and emit that many times `per_row` records."""
     count = outflow.rows(wanted)
     partition.emit(rows(*range(round(count * per_row))))
@@ -14,7 +14,7 @@ def fed(outflow: Outflow, partition: Partition, wanted: int, per_row: float) -> 
 
 def test_a_chain_gets_no_more_than_the_outputs_take() -> None:
     partition = Partition()
-    outflow = Outflow([partition])
+    outflow = FanOutLimiter([partition])
     assert fed(outflow, partition, 1000, 1) == 1000
     partition.takes = 12
     assert fed(outflow, partition, 1000, 1) == 12
@@ -25,7 +25,7 @@ def test_a_chain_gets_no_more_than_the_outputs_take() -> None:
 def test_what_counts_is_what_becomes_of_a_row() -> None:
     partition = Partition()
     partition.takes = 100
-    many, few = Outflow([partition]), Outflow([partition])
+    many, few = FanOutLimiter([partition]), FanOutLimiter([partition])
     fed(many, partition, 1, 1000)
     assert fed(many, partition, 1000, 1000) == 1, "a record is never cut"
     fed(few, partition, 1000, 0.01)
@@ -35,13 +35,13 @@ def test_what_counts_is_what_becomes_of_a_row() -> None:
 
 def test_the_slowest_of_several_outputs_counts() -> None:
     one, other = Partition(), Partition()
-    outflow = Outflow([one, other])
+    outflow = FanOutLimiter([one, other])
     fed(outflow, one, 100, 1)
     one.takes, other.takes = 50, 7
     assert outflow.rows(100) == 7
 
 
 def test_a_task_without_outputs_is_not_held_back() -> None:
-    outflow = Outflow([])
+    outflow = FanOutLimiter([])
     outflow.measured(10)
     assert outflow.rows(1000) == 1000

@@ -8,13 +8,13 @@ import pytest
 from deadline import DEADLINE_S
 
 from flowyarn_engine.network.io_loop import IoLoop
-from flowyarn_engine.taskmanager.task.mailbox import Bell, SlotMailbox
+from flowyarn_engine.taskmanager.task.mailbox import SlotMailbox, Waker
 
 
 @pytest.fixture(params=["the main thread", "another"])
 def mailbox(request: pytest.FixtureRequest) -> Iterator[SlotMailbox]:
     if request.param == "another":
-        yield SlotMailbox(Bell())
+        yield SlotMailbox(Waker())
         return
     errors: list[Exception] = []
     io = IoLoop("test-io", errors.append)

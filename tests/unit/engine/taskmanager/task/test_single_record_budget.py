@@ -9,7 +9,7 @@ from flowyarn_engine.taskmanager.task.single_record_budget import (
     ALONE_S,
     CREDIT_S_MAX,
     FIRST_S,
-    Caution,
+    SingleRecordBudget,
 )
 
 
@@ -19,56 +19,61 @@ def operator(calls: bool = True, only_reads: bool = False) -> Any:
     return SimpleNamespace(calls_functions=calls, context=context)
 
 
-def singly(caution: Caution, seconds: float = 1e-6, most: int = 10_000) -> int:
+def singly(caution: SingleRecordBudget, seconds: float = 1e-6, most: int = 10_000) -> int:
     """How many quick records come alone from now on."""
     count = 0
-    while caution.singly and count < most:
-        caution.measured(1, seconds)
+    while caution.has_budget and count < most:
+        caution.on_call(1, seconds)
         count += 1
     return count
 
 
 def test_the_first_records_of_functions_that_may_wait_come_singly() -> None:
-    caution = Caution.about([operator(only_reads=True), operator()], batch=False)
+    caution = SingleRecordBudget.for_task([operator(only_reads=True), operator()], batch=False)
     assert abs(singly(caution) - FIRST_S / ALONE_S) <= 1
-    caution.measured(1000, 0.002)
-    assert not caution.singly, "quick functions get no more"
+    caution.on_call(1000, 0.002)
+    assert not caution.has_budget, "quick functions get no more"
 
 
 def test_a_slow_call_among_many_quick_ones_is_noticed() -> None:
-    caution = Caution(0.0, CREDIT_S_MAX)
-    caution.measured(1000, 0.5)
+    caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
+    caution.on_call(1000, 0.5)
     assert singly(caution) > 100
 
 
 def test_functions_that_are_always_slow_get_all_records_singly() -> None:
-    caution = Caution(0.0, CREDIT_S_MAX)
-    caution.measured(1, 0.01)
+    caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
+    caution.on_call(1, 0.01)
     assert singly(caution, seconds=0.0015) == 10_000
 
 
 def test_who_has_little_to_do_gets_records_singly() -> None:
-    caution = Caution(0.0, CREDIT_S_MAX)
-    caution.rested(1.0)
+    caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
+    caution.on_idle(1.0)
     assert 100 < singly(caution) < 300
 
 
 def test_what_is_saved_has_a_limit() -> None:
-    caution = Caution(0.0, CREDIT_S_MAX)
-    caution.measured(1, 3600.0)
-    caution.rested(3600.0)
+    caution = SingleRecordBudget(0.0, CREDIT_S_MAX)
+    caution.on_call(1, 3600.0)
+    caution.on_idle(3600.0)
     assert singly(caution) <= CREDIT_S_MAX / ALONE_S + 1
 
 
 @pytest.mark.parametrize(
     "caution",
     [
-        pytest.param(Caution.about([operator()], batch=True), id="batch"),
-        pytest.param(Caution.about([operator(calls=False)], batch=False), id="nothing-is-called"),
-        pytest.param(Caution.about([operator(only_reads=True)], batch=False), id="cannot-wait"),
+        pytest.param(SingleRecordBudget.for_task([operator()], batch=True), id="batch"),
+        pytest.param(
+            SingleRecordBudget.for_task([operator(calls=False)], batch=False),
+            id="nothing-is-called",
+        ),
+        pytest.param(
+            SingleRecordBudget.for_task([operator(only_reads=True)], batch=False), id="cannot-wait"
+        ),
     ],
 )
-def test_where_nothing_waits_records_never_come_singly(caution: Caution) -> None:
-    caution.measured(1, 10.0)
-    caution.rested(10.0)
-    assert not caution.singly
+def test_where_nothing_waits_records_never_come_singly(caution: SingleRecordBudget) -> None:
+    caution.on_call(1, 10.0)
+    caution.on_idle(10.0)
+    assert not caution.has_budget

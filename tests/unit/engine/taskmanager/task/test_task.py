@@ -27,7 +27,7 @@ from flowyarn.records.arrow import columns_from_rows
 from flowyarn.records.batch import MAX_WATERMARK, RecordBatch
 from flowyarn_engine.network.elements import EndOfInput, StreamStatus, Watermark
 from flowyarn_engine.taskmanager.task.batch_size import BatchSize
-from flowyarn_engine.taskmanager.task.single_record_budget import Caution
+from flowyarn_engine.taskmanager.task.single_record_budget import SingleRecordBudget
 from flowyarn_engine.taskmanager.task.task import Outcome, Task
 from tests.unit.engine.taskmanager.tasks import FOR_EVER, Gate, Partition, flat, make_task, rows
 
@@ -235,7 +235,7 @@ def test_what_a_cautious_task_gave_leaves_before_the_next_call() -> None:
     gate = Gate(0)
     gate.elements.append((0, rows(1, 2)))
     spec = FlatMapSpec(function=twice)
-    task, partition = make_task(spec, gate, caution=Caution(FOR_EVER, FOR_EVER))
+    task, partition = make_task(spec, gate, caution=SingleRecordBudget(FOR_EVER, FOR_EVER))
     task.chain.operators["vertex"].function = twice  # the one that is seen from here
     assert task.run_slice(FOR_EVER) is Outcome.MORE
     assert (flat(partition.out), calls) == ([1], [1])
@@ -254,7 +254,7 @@ def test_results_that_nobody_reads_are_progress_too() -> None:
     gate = Gate(0)
     gate.elements.append((0, rows(1, 2)))
     spec = ProcessSpec(function=Tell())
-    task, partition = make_task(spec, gate, caution=Caution(FOR_EVER, FOR_EVER))
+    task, partition = make_task(spec, gate, caution=SingleRecordBudget(FOR_EVER, FOR_EVER))
     assert [given for given in slices(task, partition) if given] == [[1], [2]]
 
 

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 import pytest
 
 from flowyarn.client.logs import view as module
-from flowyarn.client.logs.source import TASK_MANAGER, LogFile, LogProcess, Look
-from flowyarn.client.logs.view import Choice, LogView
+from flowyarn.client.logs.source import TASK_MANAGER, LogFile, LogListing, LogProcess
+from flowyarn.client.logs.view import LogFilter, LogView
 from flowyarn.errors import ClusterError, ClusterUnreachableError
 
 
@@ -35,7 +35,7 @@ class Machine:
         raw = data.encode() if isinstance(data, str) else data
         self.files[process, name] = self.files.get((process, name), b"") + raw
 
-    def look(self) -> Look:
+    def look(self) -> LogListing:
         found = []
         for (process, name), data in list(self.files.items()):
             if process in self.silent:
@@ -53,7 +53,7 @@ class Machine:
             one = LogProcess(process, TASK_MANAGER, "host", process)
             over = self.ended or process in self.complete
             found.append(LogFile(one, name, len(data), 1.8e9, 0, over, read))
-        return Look(found, self.ended)
+        return LogListing(found, self.ended)
 
 
 class Follower:
@@ -63,7 +63,7 @@ class Follower:
         self.machine = machine
         self.steps: list[object] = []
         self.reports: list[str] = []
-        self.view = LogView(machine, Choice(), self.reports.append, self._pause)
+        self.view = LogView(machine, LogFilter(), self.reports.append, self._pause)
 
     def _pause(self, _: float) -> None:
         if self.steps:
@@ -77,7 +77,7 @@ class Follower:
 
 
 def texts(machine: Machine, **choice: object) -> list[str]:
-    view = LogView(machine, Choice(**choice), pytest.fail, pytest.fail)  # type: ignore[arg-type]
+    view = LogView(machine, LogFilter(**choice), pytest.fail, pytest.fail)  # type: ignore[arg-type]
     return [line.text for line in view.lines()]
 
 
@@ -94,7 +94,7 @@ def test_files_are_merged_by_time_each_in_its_own_order() -> None:
 def test_offsets_are_where_lines_begin() -> None:
     machine = Machine()
     machine.write("a", "a.log", "é\nb\n\nc\n")
-    view = LogView(machine, Choice(), pytest.fail, pytest.fail)
+    view = LogView(machine, LogFilter(), pytest.fail, pytest.fail)
     assert [(line.offset, line.text) for line in view.lines()] == [
         *((0, "é"), (3, "b"), (5, ""), (6, "c"))
     ]
@@ -116,7 +116,7 @@ def test_files_are_chosen_by_what_stands_before_their_lines() -> None:
     assert texts(machine, files=".out") == ["printed"]
     assert texts(machine, files="taskmanager.out") == ["printed"]
     told: list[str] = []
-    assert not list(LogView(machine, Choice(files="out"), told.append, pytest.fail).lines())
+    assert not list(LogView(machine, LogFilter(files="out"), told.append, pytest.fail).lines())
     assert told == [
         "no file is called out; there are prelaunch.out, taskmanager.log, taskmanager.out"
     ]
@@ -169,7 +169,7 @@ def test_grep_shows_messages_whole(pattern: str) -> None:
 def test_the_rest_of_a_message_comes_with_the_next_look() -> None:
     follower = Follower(Machine())
     follower.view = LogView(
-        follower.machine, Choice(grep=(re.compile("4f2a"),)), pytest.fail, follower._pause
+        follower.machine, LogFilter(grep=(re.compile("4f2a"),)), pytest.fail, follower._pause
     )
     follower.machine.write("a", "a.log", f"{stamp(1, '4f2a')}\nTraceback\n")
     rest = f"  line 7\n{stamp(2, 'other')}\n  line 8\n"
@@ -284,7 +284,7 @@ def test_a_look_that_fails_is_tried_again() -> None:
     look = machine.look
     fails = [False, True, True, False]
 
-    def flaky() -> Look:
+    def flaky() -> LogListing:
         if fails and fails.pop(0):
             raise ClusterUnreachableError("the ResourceManager cannot be reached", detail="refused")
         return look()
@@ -298,7 +298,7 @@ def test_a_look_that_fails_is_tried_again() -> None:
 def test_the_first_look_that_fails_is_an_error() -> None:
     machine = Machine()
 
-    def fail() -> Look:
+    def fail() -> LogListing:
         raise ClusterError("there is no such application")
 
     machine.look = fail  # type: ignore[method-assign]
@@ -308,21 +308,21 @@ def test_the_first_look_that_fails_is_an_error() -> None:
 
 def test_logs_that_are_being_collected_are_waited_for() -> None:
     machine = Machine()
-    looks = [Look((), False, settling=True)] * 3
+    looks = [LogListing((), False, settling=True)] * 3
     look = machine.look
     machine.look = lambda: looks.pop() if looks else look()  # type: ignore[method-assign]
     machine.write("a", "x.log", "one\n")
     paused: list[float] = []
-    view = LogView(machine, Choice(), pytest.fail, paused.append)
+    view = LogView(machine, LogFilter(), pytest.fail, paused.append)
     assert [line.text for line in view.lines()] == ["one"]
     assert len(paused) == 3
 
 
 def test_logs_that_are_never_collected_are_not_waited_for_for_ever() -> None:
     machine = Machine()
-    machine.look = lambda: Look((), False, settling=True)  # type: ignore[method-assign]
+    machine.look = lambda: LogListing((), False, settling=True)  # type: ignore[method-assign]
     told: list[str] = []
-    assert list(LogView(machine, Choice(), told.append, lambda _: None).lines()) == []
+    assert list(LogView(machine, LogFilter(), told.append, lambda _: None).lines()) == []
     assert len(told) == 1 and "ask again later" in told[0]
 
 

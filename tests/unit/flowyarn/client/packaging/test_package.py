@@ -11,7 +11,7 @@ from flowyarn.client.packaging.package import (
     Package,
     package_cached_files,
     package_pipeline,
-    zip_folder,
+    zip_directory,
 )
 from flowyarn.datastream.executor import CachedFile, Pipeline
 from flowyarn.errors import ProgramError
@@ -34,7 +34,7 @@ def names_in(data):
 
 
 @pytest.fixture
-def folder(tmp_path):
+def directory(tmp_path):
     root = tmp_path / "mine"
     (root / "sub" / "__pycache__").mkdir(parents=True)
     (root / "one.py").write_text("1")
@@ -53,13 +53,13 @@ def test_python_files_travel_as_they_are(tmp_path):
     assert len(found.environment.python_files) == 2 and len(found.blobs) == 1
 
 
-def test_a_folder_travels_as_a_zip_of_its_contents_a_package_below_its_name(folder):
-    found = package(python_files=(str(folder),))
+def test_a_directory_travels_as_a_zip_of_its_contents_a_package_below_its_name(directory):
+    found = package(python_files=(str(directory),))
     digest, name = found.environment.python_files[0].split(":")
     assert name == "mine.zip"
     assert names_in(found.blobs[digest]) == ["one.py", "sub/two.py"]
-    (folder / "__init__.py").touch()
-    found = package(python_files=(str(folder),))
+    (directory / "__init__.py").touch()
+    found = package(python_files=(str(directory),))
     digest, _ = found.environment.python_files[0].split(":")
     assert names_in(found.blobs[digest]) == [
         "mine/__init__.py",
@@ -68,12 +68,12 @@ def test_a_folder_travels_as_a_zip_of_its_contents_a_package_below_its_name(fold
     ]
 
 
-def test_a_folders_zip_depends_on_its_contents_only(folder):
-    before = zip_folder(folder)
-    (folder / "one.py").touch()
-    assert zip_folder(folder) == before
-    (folder / "one.py").write_text("other")
-    assert zip_folder(folder) != before
+def test_a_directories_zip_depends_on_its_contents_only(directory):
+    before = zip_directory(directory)
+    (directory / "one.py").touch()
+    assert zip_directory(directory) == before
+    (directory / "one.py").write_text("other")
+    assert zip_directory(directory) != before
 
 
 class Store:
@@ -140,7 +140,7 @@ def test_what_is_kept_on_the_cluster_already_is_only_named():
     assert found.environment.stored == {"1" * 64: archive, "2" * 64: packages}
 
 
-def test_archives_have_a_folder_to_be_unpacked_into(tmp_path):
+def test_archives_have_a_directory_to_be_unpacked_into(tmp_path):
     file = tmp_path / "data.tar.gz"
     file.write_bytes(b"x")
     found = package(python_archives=((str(file), "here"), (str(file), None)))
@@ -148,10 +148,10 @@ def test_archives_have_a_folder_to_be_unpacked_into(tmp_path):
     assert (first, second) == (["data.tar.gz", "here"], ["data.tar.gz", "data.tar.gz"])
 
 
-def test_requirements_travel_with_their_folder_of_packages(tmp_path, folder):
+def test_requirements_travel_with_their_directory_of_packages(tmp_path, directory):
     file = tmp_path / "requirements.txt"
     file.write_text("x==1")
-    found = package(python_requirements=(str(file), str(folder)))
+    found = package(python_requirements=(str(file), str(directory)))
     digest, name, packages = found.environment.requirements.split(":")
     assert (name, found.blobs[digest]) == ("requirements.txt", b"x==1\n")
     assert names_in(found.blobs[packages]) == ["one.py", "sub/two.py"]
@@ -164,20 +164,20 @@ def test_requirements_travel_with_their_folder_of_packages(tmp_path, folder):
         ({"python_files": ("{tmp}/x.txt",)}, "cannot import from"),
         ({"python_archives": (("/no/a.zip", None),)}, "the archive does not exist"),
         ({"python_archives": (("{tmp}/x.txt", None),)}, "cannot be unpacked"),
-        ({"python_archives": (("{tmp}/folder.zip", None),)}, "not an archive but a folder"),
+        ({"python_archives": (("{tmp}/directory.zip", None),)}, "not an archive but a directory"),
         ({"python_requirements": ("/no/r.txt", None)}, "the requirements file does not exist"),
         ({"python_files": ("nothing://x/y.py",)}, "cannot be read"),
     ],
 )
 def test_what_cannot_travel_is_refused_by_name(tmp_path, said, reason):
     (tmp_path / "x.txt").touch()
-    (tmp_path / "folder.zip").mkdir()
+    (tmp_path / "directory.zip").mkdir()
     said = eval(repr(said).replace("{tmp}", str(tmp_path)))
     with pytest.raises(ProgramError, match=reason):
         package(**said)
 
 
-def test_a_job_has_the_programs_own_folder_and_an_embedded_one_its_path():
+def test_a_job_has_the_programs_own_directory_and_an_embedded_one_its_path():
     found = package(embedded=True).environment
     here = dict.fromkeys(str(Path(one).absolute()) for one in sys.path)
     assert list(found.local_paths) == list(here)
@@ -187,7 +187,7 @@ def test_a_job_has_the_programs_own_folder_and_an_embedded_one_its_path():
     assert remote.working_directory == str(Path.cwd())
 
 
-def test_a_job_starts_from_a_folder_that_is_removed(tmp_path, monkeypatch):
+def test_a_job_starts_from_a_directory_that_is_removed(tmp_path, monkeypatch):
     gone = tmp_path / "gone"
     gone.mkdir()
     monkeypatch.chdir(gone)

@@ -17,22 +17,22 @@ def write(tmp_path, monkeypatch):
     before = set(sys.modules)
     monkeypatch.setitem(sys.modules, "__main__", SimpleNamespace(__file__=str(tmp_path / "job.py")))
 
-    def write(files, folder="."):
+    def write(files, directory="."):
         for name, text in files.items():
-            path = tmp_path / folder / name
+            path = tmp_path / directory / name
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(text)
-        monkeypatch.syspath_prepend(tmp_path / folder)
+        monkeypatch.syspath_prepend(tmp_path / directory)
 
     yield write
     for name in set(sys.modules) - before:
         del sys.modules[name]
 
 
-def found_in(folder, known=()):
-    """The names of what travels and lies below a folder (this test's own module travels too)."""
+def found_in(directory, known=()):
+    """The names of what travels and lies below a directory (this test's own module travels too)."""
     files = program_modules(known)[0]
-    return sorted(name for name, path in files.items() if path.is_relative_to(folder))
+    return sorted(name for name, path in files.items() if path.is_relative_to(directory))
 
 
 def test_what_was_imported_travels_from_wherever_it_is(tmp_path, write):
@@ -56,7 +56,7 @@ def test_installed_packages_do_not(tmp_path, write):
     )
 
 
-def test_a_folder_without_init_has_modules_and_packages_and_no_end(tmp_path, write):
+def test_a_directory_without_init_has_modules_and_packages_and_no_end(tmp_path, write):
     write(
         {
             "flow_space/one.py": "",

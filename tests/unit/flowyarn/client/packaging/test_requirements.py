@@ -28,18 +28,18 @@ def cache(tmp_path, monkeypatch):
 
 @pytest.fixture
 def packages(tmp_path):
-    """A folder with one package to install, and a requirements.txt that wants it."""
-    folder = tmp_path / "packages"
-    folder.mkdir()
-    make_package(folder, "1.0", "x = 42")
+    """A directory with one package to install, and a requirements.txt that wants it."""
+    directory = tmp_path / "packages"
+    directory.mkdir()
+    make_package(directory, "1.0", "x = 42")
     (tmp_path / "requirements.txt").write_text("flowtest==1.0\n")
-    return folder
+    return directory
 
 
-def make_package(folder, version, code):
+def make_package(directory, version, code):
     """A wheel of flowtest."""
     about = f"flowtest-{version}.dist-info"
-    with zipfile.ZipFile(folder / f"flowtest-{version}-py3-none-any.whl", "w") as wheel:
+    with zipfile.ZipFile(directory / f"flowtest-{version}-py3-none-any.whl", "w") as wheel:
         wheel.writestr("flowtest.py", code)
         wheel.writestr(f"{about}/METADATA", METADATA.format(version))
         wheel.writestr(f"{about}/WHEEL", WHEEL)
@@ -144,15 +144,15 @@ class Store:
 
 
 def test_what_was_installed_is_packed_once_with_byte_code(tmp_path):
-    folder = tmp_path / "installed"
-    (folder / "package" / "__pycache__").mkdir(parents=True)
-    (folder / "package" / "__init__.py").write_text("x = 1")
-    (folder / "package" / "__pycache__" / "old.pyc").write_text("not this one")
-    (folder / "module.py").write_text("y = 2")
-    (folder / "bin").mkdir()
-    (folder / "bin" / "tool").touch(0o755)
+    directory = tmp_path / "installed"
+    (directory / "package" / "__pycache__").mkdir(parents=True)
+    (directory / "package" / "__init__.py").write_text("x = 1")
+    (directory / "package" / "__pycache__" / "old.pyc").write_text("not this one")
+    (directory / "module.py").write_text("y = 2")
+    (directory / "bin").mkdir()
+    (directory / "bin" / "tool").touch(0o755)
     store = Store()
-    sha256 = keep_requirements(folder, store)
+    sha256 = keep_requirements(directory, store)
     ((name, data),) = store.files.items()
     assert name == f"{sha256}.tar.gz"
     assert hashlib.sha256(data).hexdigest() == sha256
@@ -167,7 +167,7 @@ def test_what_was_installed_is_packed_once_with_byte_code(tmp_path):
         "package/__init__.py",
         f"package/__pycache__/__init__.{tag}.pyc",
     ]
-    (folder / "module.py").write_text("never looked at again")
-    assert keep_requirements(folder, store) == sha256
+    (directory / "module.py").write_text("never looked at again")
+    assert keep_requirements(directory, store) == sha256
     store.files.clear()  # somebody has removed it
-    assert keep_requirements(folder, store) != sha256
+    assert keep_requirements(directory, store) != sha256

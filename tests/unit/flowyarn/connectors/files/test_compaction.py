@@ -65,9 +65,9 @@ def prepared(sink, writer_context, *checkpoints):
     return pickle.loads(pickle.dumps(committables))
 
 
-def shown(folder):
-    """The lines of what a reader of the folder sees, file by file."""
-    return [(info.path, _read(info.path).split()) for info in fs.list_files(str(folder))]
+def shown(directory):
+    """The lines of what a reader of the directory sees, file by file."""
+    return [(info.path, _read(info.path).split()) for info in fs.list_files(str(directory))]
 
 
 def _read(path):
@@ -75,8 +75,8 @@ def _read(path):
         return file.read().decode()
 
 
-def lines(folder):
-    return sorted(line for _, some in shown(folder) for line in some)
+def lines(directory):
+    return sorted(line for _, some in shown(directory) for line in some)
 
 
 def test_one_file_a_bucket(tmp_path, writer_context):
@@ -127,9 +127,9 @@ class Disk:
 
     CALLS = ("create", "rename", "remove", "sync", "write_all")
 
-    def __init__(self, patch, folder):
+    def __init__(self, patch, directory):
         self.left = 0
-        self.folder = folder
+        self.directory = directory
         for name in self.CALLS:
             patch.setattr(fs, name, functools.partial(self._call, getattr(fs, name)))
 
@@ -138,7 +138,7 @@ class Disk:
         if self.left < 0:
             raise Killed
         result = real(*arguments)
-        seen = lines(self.folder)
+        seen = lines(self.directory)
         assert len(seen) == len(set(seen)), "a reader sees a record twice"
         return result
 
@@ -149,12 +149,12 @@ def test_killed_at_every_step(tmp_path, writer_context, monkeypatch, where):
 
     expected = sorted(f"{one}.{sub}" for one in ("a1", "a2", "b2", "a3") for sub in (0, 1))
     for step in itertools.count():
-        folder = tmp_path / str(step) if where == "disk" else f"memory://killed/{step}"
-        sink = sink_of(folder, strategy(checkpoints=1))
+        directory = tmp_path / str(step) if where == "disk" else f"memory://killed/{step}"
+        sink = sink_of(directory, strategy(checkpoints=1))
         committables = prepared(sink, writer_context, ["a1"], ["a2", "b2"], ["a3"])
         before = [one for one in committables if one.checkpoint_id < 3]
         with monkeypatch.context() as patch:
-            disk = Disk(patch, folder)
+            disk = Disk(patch, directory)
             disk.left = step
             try:
                 sink.create_committer().commit(before)
@@ -163,7 +163,7 @@ def test_killed_at_every_step(tmp_path, writer_context, monkeypatch, where):
                 died = True
             # The next committer has other groups to make, and may die as well.
             disk.left = step // 2
-            after = sink_of(folder, strategy(checkpoints=3))
+            after = sink_of(directory, strategy(checkpoints=3))
             try:
                 after.create_committer().commit(committables)
             except Killed:
@@ -171,8 +171,8 @@ def test_killed_at_every_step(tmp_path, writer_context, monkeypatch, where):
                 after.create_committer().commit(committables)
             disk.left = 1_000_000
             after.clean_up("job-sink", committables, lambda _: False)
-        assert lines(folder) == expected
-        hidden = [name for name in fs.names(str(folder)) if name.startswith(".")]
+        assert lines(directory) == expected
+        hidden = [name for name in fs.names(str(directory)) if name.startswith(".")]
         assert hidden == []
         if not died:
             break
@@ -214,7 +214,7 @@ def test_files_of_another_machine_are_told_from_those_that_are_done(tmp_path, wr
     sink = sink_of(tmp_path, strategy(checkpoints=1))
     one, *_ = prepared(sink, writer_context, ["a1"])
     part = Part(one.parts[0].path.replace("attempt0", "elsewhere"), 5, closed=True)
-    elsewhere = SmallFile(one.target, (part,), one.folder_id + 1, checkpoint_id=1)
+    elsewhere = SmallFile(one.target, (part,), one.directory_id + 1, checkpoint_id=1)
     with pytest.raises(OutputError, match="it was written on another machine"):
         sink.create_committer().commit([elsewhere])
 

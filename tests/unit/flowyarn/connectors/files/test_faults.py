@@ -1,4 +1,6 @@
-"""Disks that are full, folders that are closed, files that go away: each error names the file."""
+"""Disks that are full, directories that are closed, files that go away: each error names the
+file.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +23,11 @@ from flowyarn.records.batch import RecordBatch
 NOBODY = 65534
 
 
-def sink_of(name, folder):
+def sink_of(name, directory):
     write = CASES[name].write
     if isinstance(write, Encoder):
-        return FileSink.for_row_format(str(folder), write).build()
-    return FileSink.for_bulk_format(str(folder), write).build()
+        return FileSink.for_row_format(str(directory), write).build()
+    return FileSink.for_bulk_format(str(directory), write).build()
 
 
 @pytest.fixture
@@ -54,7 +56,7 @@ def test_a_full_disk(name, tmp_path, writer_context, small_disk, monkeypatch):
 
 @pytest.fixture
 def closed(tmp_path):
-    """A folder that others may not open; we are somebody else."""
+    """A directory that others may not open; we are somebody else."""
     if os.geteuid() != 0:
         pytest.skip("needs root")
     (tmp_path / "closed" / "in").mkdir(parents=True)
@@ -64,7 +66,7 @@ def closed(tmp_path):
     os.seteuid(0)
 
 
-def test_a_closed_folder(closed, writer_context, read_all):
+def test_a_closed_directory(closed, writer_context, read_all):
     sink = FileSink.for_row_format(str(closed / "out"), Encoder.simple_string_encoder()).build()
     writer = sink.create_writer(writer_context())
     with pytest.raises(OutputError, match=f"writing {closed}/out/.* failed: Permission denied"):

@@ -1,4 +1,4 @@
-"""Columns that are in the names of folders."""
+"""Columns that are in the names of directories."""
 
 from __future__ import annotations
 
@@ -32,11 +32,11 @@ def test_records_are_dealt_out_in_order(keys: list[str]) -> None:
         left = tuple([row[name] for name in TYPE.get_field_names() if name not in keys])
         expected.setdefault(buckets.get_bucket_id(row, 0), []).append(left)
     found = list(buckets.spread(RecordBatch.from_rows(rows, type_info=TYPE), 0))
-    assert {folder: list(map(tuple, part.rows())) for folder, part in found} == expected
-    assert [folder for folder, _ in found] == list(expected), "as they come"
+    assert {directory: list(map(tuple, part.rows())) for directory, part in found} == expected
+    assert [directory for directory, _ in found] == list(expected), "as they come"
 
 
-def test_names_of_folders() -> None:
+def test_names_of_directories() -> None:
     buckets = PartitionBuckets(TYPE, ["text", "day", "ok"], "__NONE__")
     row = Row(day=DAY, n=1, text="50% a/b", ok=True)
     assert buckets.get_bucket_id(row, 0) == "text=50%25 a%2Fb/day=2026-12-21/ok=true"

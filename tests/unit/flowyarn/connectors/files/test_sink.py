@@ -42,13 +42,13 @@ def commit(sink, writer):
     return committables
 
 
-def visible(folder):
-    files = folder.rglob("*")
+def visible(directory):
+    files = directory.rglob("*")
     return sorted(file for file in files if file.is_file() and not file.name.startswith("."))
 
 
-def all_files(folder):
-    return [file for file in folder.rglob("*") if file.is_file()]
+def all_files(directory):
+    return [file for file in directory.rglob("*") if file.is_file()]
 
 
 def test_whole_files_only(tmp_path, writer_context):
@@ -225,7 +225,7 @@ def test_a_file_that_was_taken_away_is_done(tmp_path, writer_context, caplog):
     one.unlink()
     assert not sink.create_committer().commit([pending])
     assert "a file is gone that was to be completed" in caplog.text
-    elsewhere = dataclasses.replace(pending, folder_id=pending.folder_id + 1)
+    elsewhere = dataclasses.replace(pending, directory_id=pending.directory_id + 1)
     with pytest.raises(OutputError, match="it was written on another machine"):
         sink.create_committer().commit([elsewhere])
 

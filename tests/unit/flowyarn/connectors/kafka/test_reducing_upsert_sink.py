@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from flowyarn.connectors.kafka.reducing_upsert_sink import LatestRowsSink
+from flowyarn.connectors.kafka.reducing_upsert_sink import ReducingUpsertSink
 from flowyarn.datastream.operator_specs import SinkSpec
 from flowyarn.io.base import Sink, SinkWriter, SinkWriterContext, WriteContext
 from flowyarn.testing import OperatorHarness
@@ -40,15 +40,15 @@ def seen() -> list[Any]:
 @pytest.fixture
 def harness() -> Iterator[OperatorHarness]:
     written.clear()
-    sink = LatestRowsSink(Recording(), [1], max_rows=3, interval_ms=1000)
+    sink = ReducingUpsertSink(Recording(), [1], max_rows=3, interval_ms=1000)
     with OperatorHarness(SinkSpec(sink=sink), checkpointed=True) as made:
         yield made
 
 
 def test_the_last_row_of_a_key_is_written(harness: OperatorHarness) -> None:
-    harness.feed((1, "a"), (2, "b"), (3, "a"), timestamps=[5, None, 6])
+    harness.process_elements((1, "a"), (2, "b"), (3, "a"), timestamps=[5, None, 6])
     assert seen() == []
-    harness.feed((4, "c"), (5, "c"))
+    harness.process_elements((4, "c"), (5, "c"))
     assert seen() == [(3, "a", 6), (2, "b", None), (4, "c", None)], "there are three keys"
     harness.advance_time(999)
     assert seen() == []
@@ -57,10 +57,10 @@ def test_the_last_row_of_a_key_is_written(harness: OperatorHarness) -> None:
 
 
 def test_nothing_is_held_back_over_a_checkpoint(harness: OperatorHarness) -> None:
-    harness.feed((1, "a"), (2, "a"))
+    harness.process_elements((1, "a"), (2, "a"))
     harness.snapshot()
     assert seen() == [(2, "a", None), "flushed"]
     harness.advance_time(600)
-    harness.feed((3, "a"))
+    harness.process_elements((3, "a"))
     harness.advance_time(600)
     assert seen() == [(3, "a", None)]

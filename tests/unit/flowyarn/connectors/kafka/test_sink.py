@@ -21,7 +21,7 @@ from flowyarn.connectors.kafka.record_serialization import (
 )
 from flowyarn.connectors.kafka.sink import KafkaSink, KafkaSinkBuilder
 from flowyarn.connectors.kafka.sink_writer import (
-    ProducerMaker,
+    ProducerFactory,
     TransactionWriter,
 )
 from flowyarn.connectors.kafka.transactions import Transaction, TransactionState
@@ -238,7 +238,7 @@ def test_where_producers_come_late_more_are_made_ahead(kafka: Kafka) -> None:
         return kafka.make(name, timeout_ms)
 
     client, made_now = cast(Any, kafka), cast(Any, make)
-    maker = ProducerMaker(lambda number: f"id-{number}", made_now, client, 900_000)
+    maker = ProducerFactory(lambda number: f"id-{number}", made_now, client, 900_000)
     names, ahead = [], []
     for _ in range(6):
         assert maker.take(0.001) is None

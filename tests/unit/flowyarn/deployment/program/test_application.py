@@ -74,7 +74,7 @@ def test_an_entry_in_a_module(work: Path) -> None:
     assert "main/near.py" in names and "main/package/inner.py" in names
 
 
-def test_a_folder_without_init_beside_the_program(work: Path) -> None:
+def test_a_directory_without_init_beside_the_program(work: Path) -> None:
     (work / "space").mkdir()
     (work / "space" / "inner.py").touch()
     (work / "uses.py").write_text("import space.inner, near")

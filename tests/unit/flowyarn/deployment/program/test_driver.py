@@ -8,7 +8,7 @@ import pytest
 from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.datastream.context import ContextEnvironment, set_context
 from flowyarn.deployment.program import driver
-from flowyarn.deployment.program.runner import PlanShown, ProgramRun
+from flowyarn.deployment.program.runner import PlanCaptured, ProgramRun
 from flowyarn.errors import JobFailedError, ProgramError
 
 
@@ -96,7 +96,7 @@ def test_a_failed_job_shows_the_tasks_traceback_and_no_line(ended, capsys):
 
 
 def test_a_plan_that_was_shown_is_all(ended):
-    assert ended(raising(PlanShown())) == 0
+    assert ended(raising(PlanCaptured())) == 0
 
 
 def test_ctrl_c_before_the_program_began(ended):

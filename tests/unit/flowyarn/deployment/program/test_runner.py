@@ -8,7 +8,7 @@ from flowyarn.datastream.context import ContextEnvironment
 from flowyarn.datastream.executor import Pipeline
 from flowyarn.datastream.operator_specs import PrintSpec, SourceSpec
 from flowyarn.datastream.transformations import OperatorTransformation
-from flowyarn.deployment.program.runner import PlanShown, ProgramRun, start_program
+from flowyarn.deployment.program.runner import PlanCaptured, ProgramRun, start_program
 
 SHOW = "import sys\nout.append((__name__, sys.argv, sys.path[0]))\n"
 
@@ -49,16 +49,16 @@ def test_a_script_is_the_real_main(tmp_path, out):
     assert sys.modules["__main__"].__file__ == str(script)
 
 
-def test_a_folder_and_an_archive(tmp_path, out):
-    folder = tmp_path / "app"
-    folder.mkdir()
-    (folder / "__main__.py").write_text(SHOW)
+def test_a_directory_and_an_archive(tmp_path, out):
+    directory = tmp_path / "app"
+    directory.mkdir()
+    (directory / "__main__.py").write_text(SHOW)
     with zipfile.ZipFile(tmp_path / "app.zip", "w") as archive:
         archive.writestr("__main__.py", SHOW)
-    start_program(run("folder", folder))
-    start_program(run("folder", tmp_path / "app.zip"))
+    start_program(run("directory", directory))
+    start_program(run("directory", tmp_path / "app.zip"))
     assert [one[0] for one in out] == ["__main__"] * 2
-    assert [one[2] for one in out] == [str(folder), str(tmp_path / "app.zip")]
+    assert [one[2] for one in out] == [str(directory), str(tmp_path / "app.zip")]
 
 
 def test_a_module_and_an_entry(tmp_path, out, monkeypatch):
@@ -98,7 +98,7 @@ def pipeline():
 
 
 def test_flow_info_draws_the_plan_and_shows_it_in_flinks_frame(capsys):
-    with pytest.raises(PlanShown):
+    with pytest.raises(PlanCaptured):
         one = run("file", "x")
         one.plan_only = "text"
         one.before(pipeline())
@@ -119,7 +119,7 @@ def test_as_json_the_plan_stands_alone(capsys, monkeypatch, tmp_path):
     one = run("file", str(tmp_path / "job.py"))
     one.plan_only = "json"
     start_program(one)
-    with pytest.raises(PlanShown):
+    with pytest.raises(PlanCaptured):
         one.before(pipeline())
     assert [one["type"] for one in json.loads(capsys.readouterr().out)["nodes"]] == [
         "Source: in",

@@ -64,7 +64,7 @@ def yarn() -> Iterator[Yarn]:
 
 @pytest.fixture
 def hadoop(yarn: Yarn, tmp_path: Path) -> HadoopConfiguration:
-    """Of a cluster whose default file system is a folder here."""
+    """Of a cluster whose default file system is a directory here."""
     values = {
         "fs.defaultFS": f"local://{tmp_path}",
         "yarn.resourcemanager.webapp.address": yarn.address,

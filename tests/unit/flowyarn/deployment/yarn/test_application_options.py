@@ -70,7 +70,7 @@ def test_acl_has_hadoops_format(text: str, expected: str) -> None:
         {"high-availability.type": "kubernetes"},
         {"high-availability.type": "NONE", "yarn.application-attempts": "2"},
         {"high-availability.cluster-id": "a"},
-        {"high-availability.start-empty": "true"},
+        {"high-availability.skip-job-recovery": "true"},
         {"high-availability.storageDir": "/ha"},
         {"high-availability.kubernetes.leader-election.retry-period": "1 s"},
         {"high-availability.jobmanager.port": "1", "yarn.application-master.port": "2"},

@@ -7,14 +7,14 @@ from flowyarn.deployment.yarn.hadoop import HadoopConfiguration, check_tools
 from flowyarn.errors import ConfigurationError
 
 
-def _configuration(folder: Path, **files: dict[str, str]) -> HadoopConfiguration:
+def _configuration(directory: Path, **files: dict[str, str]) -> HadoopConfiguration:
     for name, values in files.items():
         body = "".join(
             f"<property><name>{k}</name><value> {v} </value></property>" for k, v in values.items()
         )
-        path = folder / f"{name.replace('_', '-')}.xml"
+        path = directory / f"{name.replace('_', '-')}.xml"
         path.write_text(f"<configuration>{body}</configuration>")
-    return HadoopConfiguration.load({"HADOOP_CONF_DIR": str(folder), "HADOOP_USER_NAME": "me"})
+    return HadoopConfiguration.load({"HADOOP_CONF_DIR": str(directory), "HADOOP_USER_NAME": "me"})
 
 
 def test_where_things_are(tmp_path: Path) -> None:
@@ -82,7 +82,7 @@ def test_no_configuration(tmp_path: Path) -> None:
 def test_the_configuration_of_an_installation(tmp_path: Path) -> None:
     (tmp_path / "etc" / "hadoop").mkdir(parents=True)
     found = HadoopConfiguration.load({"HADOOP_HOME": str(tmp_path)})
-    assert found.folder == tmp_path / "etc" / "hadoop"
+    assert found.directory == tmp_path / "etc" / "hadoop"
 
 
 def test_tools(tmp_path: Path) -> None:

@@ -77,14 +77,16 @@ def test_results_are_kept_for_a_week(tmp_path: Path) -> None:
     assert [one.name for one in results.iterdir()] == ["young"]
 
 
-def test_folders_of_applications_that_were_killed_are_removed(yarn: Any, tmp_path: Path) -> None:
+def test_directories_of_applications_that_were_killed_are_removed(
+    yarn: Any, tmp_path: Path
+) -> None:
     for number, state in ((1, "KILLED"), (2, "RUNNING"), (4, "KILLED")):
         one = {"id": f"application_1_000{number}", "state": state, "user": "me", "queue": "root"}
         yarn.answers[f"/apps/{one['id']}"] = {"app": one}
     home = tmp_path / "user/me"
-    for folder in (".flowyarn", ".skein"):
+    for directory in (".flowyarn", ".skein"):
         for number in (1, 2, 3):
-            (home / folder / f"application_1_000{number}").mkdir(parents=True)
+            (home / directory / f"application_1_000{number}").mkdir(parents=True)
     (home / ".skein" / "application_1_0004").mkdir()
     prepared = Preparation(VALUES)
     prepared._sweep()

@@ -74,8 +74,8 @@ def test_an_application_is_described_to_yarn_and_to_skein(
     environ = {one["key"]: one["value"] for one in container["environment"]["entry"]}
     assert (environ["A"], environ["SKEIN_APPLICATION_ID"]) == ("1", ID)
     assert environ["CLASSPATH"].startswith("{{CLASSPATH}}<CPS>./*<CPS>{{HADOOP_CONF_DIR}}<CPS>")
-    folder = tmp_path / "user/me/.skein" / ID
-    assert f".ApplicationMaster local://{folder}/unused >" in str(container["commands"])
+    directory = tmp_path / "user/me/.skein" / ID
+    assert f".ApplicationMaster local://{directory}/unused >" in str(container["commands"])
     acls = {entry["key"]: entry["value"] for entry in container["application-acls"]["entry"]}
     assert acls == {"VIEW_APP": "eve ops", "MODIFY_APP": "bob "}
     files = {one["key"]: one["value"] for one in container["local-resources"]["entry"]}
@@ -85,10 +85,10 @@ def test_an_application_is_described_to_yarn_and_to_skein(
     job = files["job.zip"]
     assert (job["type"], job["visibility"], job["size"]) == ("FILE", "APPLICATION", 5)
     uploaded = Path(job["resource"].removeprefix("local://"))
-    assert uploaded.parent == folder and uploaded.suffix == ".zip"
+    assert uploaded.parent == directory and uploaded.suffix == ".zip"
     assert uploaded.stat().st_mtime_ns // 1_000_000 == job["timestamp"]
 
-    proto = skein.proto.ApplicationSpec.FromString((folder / "skein.proto").read_bytes())
+    proto = skein.proto.ApplicationSpec.FromString((directory / "skein.proto").read_bytes())
     service = skein.ApplicationSpec.from_protobuf(proto).services["taskmanager"]
     assert (service.resources.gpus, service.node_label, proto.max_attempts) == (1, "gpu", 1)
     assert list(proto.acls.ui_users) == ["me", "bob"]

@@ -9,7 +9,7 @@ from flowyarn.deployment.yarn.shipped_files import ShippedFiles, shipped_files
 from flowyarn.errors import ConfigurationError
 
 
-def test_files_folders_and_archives(tmp_path: Path) -> None:
+def test_files_directories_and_archives(tmp_path: Path) -> None:
     (tmp_path / "one.txt").write_text("1")
     (tmp_path / "data").mkdir()
     (tmp_path / "data" / "words.txt").write_text("w")

@@ -4,7 +4,7 @@ from dataclasses import replace
 import pytest
 
 from flowyarn.common.configuration import Configuration
-from flowyarn.deployment.status_line import WaitLine
+from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.deployment.yarn.query import resources_text
 from flowyarn.deployment.yarn.resource_manager import ApplicationReport, Node, Queue
@@ -124,7 +124,7 @@ class Terminal(io.StringIO):
 def test_a_line_is_drawn_on_a_terminal_only() -> None:
     plain, terminal = io.StringIO(), Terminal()
     for stream in (plain, terminal):
-        line = WaitLine(stream)
+        line = StatusLine(stream)
         for text in ("1 of 12", "1 of 12", "10 of 12", "two"):
             line.say(text)
         line.clear()

@@ -10,7 +10,7 @@ from deadline import DEADLINE_S
 
 from flowyarn.common.configuration import Configuration
 from flowyarn.common.job_status import JobStatus
-from flowyarn.deployment.status_line import WaitLine
+from flowyarn.deployment.status_line import StatusLine
 from flowyarn.deployment.yarn.cluster_specification import ClusterSpecification
 from flowyarn.deployment.yarn.hadoop import HadoopConfiguration
 from flowyarn.deployment.yarn.start_up import StartUp
@@ -88,10 +88,10 @@ def test_only_ids_are_ids(hadoop: HadoopConfiguration) -> None:
         YarnCluster({}, "application_1", hadoop=hadoop)
 
 
-def test_a_cluster_is_found_by_its_folder(cluster: YarnCluster, job_manager: JobManager) -> None:
-    cluster.folder.create()
-    cluster.folder.write_credentials(TOKEN, b"")
-    cluster.folder.write_address(at(job_manager.url))
+def test_a_cluster_is_found_by_its_directory(cluster: YarnCluster, job_manager: JobManager) -> None:
+    cluster.directory.create()
+    cluster.directory.write_credentials(TOKEN, b"")
+    cluster.directory.write_address(at(job_manager.url))
     job_manager.answers["/overview"] = {"taskmanagers": 2}
     assert cluster.rest().get("/overview") == {"taskmanagers": 2}
     assert job_manager.tokens == [f"Bearer {TOKEN}"]
@@ -119,27 +119,27 @@ def test_what_there_is_not(cluster: YarnCluster, yarn: Any) -> None:
 
 
 def test_what_a_killed_application_left_is_removed(cluster: YarnCluster, tmp_path: Path) -> None:
-    cluster.folder.create()
+    cluster.directory.create()
     skein = tmp_path / "user/me/.skein" / ID
     skein.mkdir(parents=True)
     (skein / "secret").touch()
     cluster.remove_files()
     cluster.remove_files()
-    assert not skein.exists() and cluster.folder.read_address() is None
+    assert not skein.exists() and cluster.directory.read_address() is None
 
 
 # ------------------------------------------------------------------------------ jobs on it
 
 
 def client_of(cluster: YarnCluster, url: str) -> YarnJobClient:
-    cluster.folder.create()
-    cluster.folder.write_credentials(TOKEN, b"")
+    cluster.directory.create()
+    cluster.directory.write_credentials(TOKEN, b"")
     return YarnJobClient(cluster, cluster.rest_at(at(url)), JOB, sleep=lambda s: None)
 
 
 def test_the_client_follows_the_job_manager(cluster: YarnCluster, job_manager: JobManager) -> None:
     client = client_of(cluster, "http://127.0.0.1:1")
-    cluster.folder.write_address(at(job_manager.url, attempt=2))
+    cluster.directory.write_address(at(job_manager.url, attempt=2))
     job_manager.answers[f"/jobs/{JOB}/execution-result"] = {
         "status": {"id": "COMPLETED"},
         "job-execution-result": {"application-status": "SUCCEEDED", "net-runtime": 7},
@@ -158,7 +158,7 @@ def test_a_result_outlives_its_application(cluster: YarnCluster, yarn: Any) -> N
     client = client_of(cluster, "http://127.0.0.1:1")
     ended(yarn)
     cause = {"class": "ValueError", "message": "bad", "stack-trace": "x"}
-    cluster.folder.write_result(
+    cluster.directory.write_result(
         JobResult(
             job_id=JOB,
             application_id=ID,
@@ -209,13 +209,13 @@ WANTED = ClusterSpecification(
 
 def start_up(cluster: YarnCluster, timeout: str) -> StartUp:
     configuration = Configuration({"yarn.deployment.timeout": timeout})
-    return StartUp(cluster, configuration, WANTED, WaitLine())
+    return StartUp(cluster, configuration, WANTED, StatusLine())
 
 
 def test_a_job_manager_that_is_up(cluster: YarnCluster, job_manager: JobManager) -> None:
-    cluster.folder.create()
-    cluster.folder.write_credentials(TOKEN, b"")
-    cluster.folder.write_address(at(job_manager.url))
+    cluster.directory.create()
+    cluster.directory.write_credentials(TOKEN, b"")
+    cluster.directory.write_address(at(job_manager.url))
     job_manager.answers["/overview"] = {"taskmanagers": 2}
     waits = start_up(cluster, "10s")
     assert waits.wait_for_job_manager() == at(job_manager.url)
@@ -244,9 +244,9 @@ def test_a_wait_is_given_up_and_says_what_is_free(
 def test_task_managers_that_do_not_come(
     cluster: YarnCluster, yarn: Any, job_manager: JobManager
 ) -> None:
-    cluster.folder.create()
-    cluster.folder.write_credentials(TOKEN, b"")
-    cluster.folder.write_address(at(job_manager.url))
+    cluster.directory.create()
+    cluster.directory.write_credentials(TOKEN, b"")
+    cluster.directory.write_address(at(job_manager.url))
     job_manager.answers["/overview"] = {"taskmanagers": 1}
     full(yarn)
     assert start_up(cluster, "0s").wait_for_task_managers() == (
@@ -285,9 +285,9 @@ def test_the_last_words_of_a_job_manager(cluster: YarnCluster, yarn: Any) -> Non
         {"fileName": "jobmanager.err", "fileSize": "0"},
         {"fileName": "jobmanager.log", "fileSize": "8"},
     ]
-    folder = f"/ws/v1/node/containers/{container}/logs"
-    yarn.answers[folder] = {"containerLogsInfo": {"containerLogInfo": files}}
-    yarn.answers[f"{folder}/jobmanager.log"] = (
+    directory = f"/ws/v1/node/containers/{container}/logs"
+    yarn.answers[directory] = {"containerLogsInfo": {"containerLogInfo": files}}
+    yarn.answers[f"{directory}/jobmanager.log"] = (
         b"LogType:jobmanager.log\nLogLength:8\nLogContents:\nno room\n\nEnd of LogType\n"
     )
     with pytest.raises(ClusterError) as raised:

@@ -13,7 +13,7 @@ import pytest
 
 from flowyarn.common.time import Instant
 from flowyarn.errors import InputError, SqlError
-from flowyarn.formats.avro.rows import AvroReading, AvroWriting, schema_of
+from flowyarn.formats.avro.rows import AvroRowDecoder, AvroRowEncoder, schema_of
 from flowyarn.formats.schema_registry import head_of
 from flowyarn.records.data_types import DataType, DataTypes, RowField
 
@@ -37,7 +37,7 @@ class Registry:
 def read(kind: Any, value: Any, column: DataType, name: str = "x") -> Any:
     """What a column has of a value that was written with another type."""
     registry = Registry(kind)
-    reading = AvroReading([RowField(name, column)], registry)  # type: ignore[arg-type]
+    reading = AvroRowDecoder([RowField(name, column)], registry)  # type: ignore[arg-type]
     reading.open()
     return reading.deserialize(registry.message(value))[0]
 
@@ -124,7 +124,7 @@ def test_names_that_avro_does_not_have() -> None:
 
 def test_times_are_written_in_utc() -> None:
     fields = [RowField("t", DataTypes.TIMESTAMP(3)), RowField("p", DataTypes.TIMESTAMP_LTZ(6))]
-    writing, reading = AvroWriting(fields, None, ""), AvroReading(fields, None)
+    writing, reading = AvroRowEncoder(fields, None, ""), AvroRowDecoder(fields, None)
     writing.open()
     reading.open()
     row = reading.deserialize(writing.serialize((MOMENT, Instant(5, 1000))))  # type: ignore[arg-type]

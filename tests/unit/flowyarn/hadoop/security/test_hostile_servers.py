@@ -24,7 +24,12 @@ from flowyarn.hadoop import site_files
 from flowyarn.hadoop.metastore.client import MetastoreSettings
 from flowyarn.hadoop.security import sasl
 from flowyarn.hadoop.security.namenode_rpc import NameNode
-from flowyarn.hadoop.security.sasl import ByTicket, ByToken, SaslChannel, SaslRefusedError
+from flowyarn.hadoop.security.sasl import (
+    DigestMd5Mechanism,
+    GssapiMechanism,
+    SaslChannel,
+    SaslRefusedError,
+)
 from flowyarn.hadoop.security.tokens import Token
 
 OK, COMPLETE = 2, 5
@@ -70,7 +75,7 @@ HONEST = [(OK, CHALLENGE), (COMPLETE, proof_with(b"cGFzc3dvcmQ="))]
 
 
 def test_digest_accepts_a_server_that_knows_the_password() -> None:
-    SaslChannel(Server(HONEST), ByToken(TOKEN))
+    SaslChannel(Server(HONEST), DigestMd5Mechanism(TOKEN))
 
 
 @pytest.mark.parametrize(
@@ -93,13 +98,13 @@ def test_digest_accepts_a_server_that_knows_the_password() -> None:
 )
 def test_digest_rejects_a_server_without_proof(messages: list[Any]) -> None:
     with pytest.raises(SaslRefusedError):
-        SaslChannel(Server(messages), ByToken(TOKEN))
+        SaslChannel(Server(messages), DigestMd5Mechanism(TOKEN))
 
 
 @pytest.mark.parametrize("protection", ["integrity", "privacy"])
 def test_digest_rejects_a_downgrade(protection: str) -> None:
     with pytest.raises(SaslRefusedError, match="hadoop.rpc.protection"):
-        SaslChannel(Server(HONEST), ByToken(TOKEN, protection))
+        SaslChannel(Server(HONEST), DigestMd5Mechanism(TOKEN, protection))
 
 
 class Context:
@@ -141,9 +146,9 @@ def offer(layers: int) -> bytes:
 )
 def test_gssapi_rejects_an_incomplete_or_weak_handshake(messages: Iterable[Any]) -> None:
     honest = [(OK, b"AP-REP"), (OK, offer(1 | 4)), (COMPLETE, b"")]
-    SaslChannel(Server(honest), ByTicket("hive", "host", None, "privacy"))
+    SaslChannel(Server(honest), GssapiMechanism("hive", "host", None, "privacy"))
     with pytest.raises(SaslRefusedError):
-        SaslChannel(Server(messages), ByTicket("hive", "host", None, "privacy"))
+        SaslChannel(Server(messages), GssapiMechanism("hive", "host", None, "privacy"))
 
 
 def test_metastore_protection_comes_from_core_site(

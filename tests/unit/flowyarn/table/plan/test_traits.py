@@ -10,7 +10,7 @@ from flowyarn.datastream import StreamExecutionEnvironment
 from flowyarn.table import ExplainDetail, StreamTableEnvironment
 from flowyarn.table.plan import joins, ordering, relations, row_windows
 from flowyarn.table.plan.relations import Relation
-from flowyarn.table.plan.traits import Needs
+from flowyarn.table.plan.traits import RequiredTraits
 from flowyarn.table.session.sink_planning import found_by
 from flowyarn.table.table_config import TableConfig
 
@@ -101,7 +101,7 @@ def test_a_table_keeps_rows_only_where_its_key_does_not_tell_them_apart(
 ) -> None:
     written = found_by(TableConfig().settings, tables.sql_query(query)._relation, key)
     assert isinstance(written.rows, ordering.Upserts) is materializes
-    assert written.needs == Needs(by and frozenset(by)) and written.keys == key
+    assert written.needs == RequiredTraits(by and frozenset(by)) and written.keys == key
 
 
 def test_each_relation_states_its_own_traits() -> None:

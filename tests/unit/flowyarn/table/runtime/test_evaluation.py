@@ -14,7 +14,7 @@ from flowyarn.records.data_types import DataTypes, RowField
 from flowyarn.table import StreamTableEnvironment
 from flowyarn.table.binder.expression_binder import ExpressionBinder
 from flowyarn.table.binder.scope import Scope
-from flowyarn.table.plan.relations import Literals
+from flowyarn.table.plan.relations import LogicalValues
 from flowyarn.table.plan.windows import Windows, window_fields
 from flowyarn.table.runtime.evaluation.calculation import Calculation
 from flowyarn.table.runtime.evaluation.types import record_type
@@ -30,7 +30,7 @@ TYPES = {
     "b": DataTypes.BOOLEAN(),
     "t": DataTypes.TIMESTAMP(3),
 }
-RELATION = Literals(tuple([RowField(*one) for one in TYPES.items()]), ())
+RELATION = LogicalValues(tuple([RowField(*one) for one in TYPES.items()]), ())
 
 #: Expressions that have a form on columns.
 ON_COLUMNS = [

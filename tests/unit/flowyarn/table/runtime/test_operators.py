@@ -169,10 +169,10 @@ def test_combined_records_count_as_if_they_came_one_by_one(
     (combination,) = [one.combination for one in steps if isinstance(one, CombineSpec)]
     with make() as one_by_one, make() as combined:
         for row in left(rows):
-            one_by_one.one(row)
+            one_by_one.process_element(row)
         for first in range(0, len(records), each):
             part = columns_from_rows(left(rows)[first : first + each], combination.type_info)
-            combined.feed(*combination.of_columns([part]))
+            combined.process_elements(*combination.of_columns([part]))
         assert table_of(combined.emitted) == table_of(one_by_one.emitted)
         keys = [one.value[0] for one in combined.emitted if one.kind == "record"]
         assert len(keys) <= 2 * len(one_by_one.emitted)
@@ -189,11 +189,11 @@ def test_groups_that_nobody_uses_are_forgotten(backend: str) -> None:
         patch.object(aggregation, "_TOGETHER_MIN", 1),
         make(configuration={"state.backend.type": backend}) as harness,
     ):
-        harness.feed(("a", 1, 0), ("b", 2, 0))
+        harness.process_elements(("a", 1, 0), ("b", 2, 0))
         harness.advance_time(6_000)
-        harness.feed(("b", 3, 0))
+        harness.process_elements(("b", 3, 0))
         harness.advance_time(6_000)
-        harness.feed(("a", 1, 3), ("a", 7, 0), ("b", 4, 0))
+        harness.process_elements(("a", 1, 3), ("a", 7, 0), ("b", 4, 0))
         rows = [one.value for one in harness.emitted if one.kind == "record" and one.value[-1] != 1]
     assert rows == [("a", 1, 0), ("b", 2, 0), ("b", 5, 2), ("a", 7, 0), ("b", 9, 2)]
 
@@ -224,7 +224,9 @@ def left(script: Script) -> list[tuple[Any, ...]]:
 def test_tables_that_change(
     query: str, name: str, records: list[tuple[Any, ...]], seed: int
 ) -> None:
-    check_operator(operator(query, name), changes(records), seed, marks=False, compare=table_of)
+    check_operator(
+        operator(query, name), changes(records), seed, watermarks=False, compare=table_of
+    )
 
 
 def with_nan(script: Script) -> Script:
@@ -252,7 +254,7 @@ def test_nan_is_the_greatest_value(backend: str, records: list[tuple[Any, ...]],
 
     def check(query: str, name: str, expected: list[tuple[Any, ...]]) -> None:
         make = partial(operator(query, name), configuration={"state.backend.type": backend})
-        emitted = check_operator(make, script, seed, marks=False, compare=as_texts)
+        emitted = check_operator(make, script, seed, watermarks=False, compare=as_texts)
         shown = {4: "nan", None: "None", **{n: f"{n}.0" for n in range(4)}}
         assert as_texts(emitted) == Counter(
             [(key, *[shown[one] for one in values], *counts) for key, values, *counts in expected]
@@ -285,7 +287,7 @@ def test_nan_is_the_greatest_value(backend: str, records: list[tuple[Any, ...]],
 def test_joins_of_tables_that_change(kind: str, records: list[tuple[Any, ...]], seed: int) -> None:
     make = operator(f"SELECT * FROM c {kind} c AS d ON c.k = d.k AND c.v <= d.v", "Join")
     script = with_keys(changes(records, inputs=2))
-    emitted = check_operator(make, script, seed, marks=False, compare=table_of)
+    emitted = check_operator(make, script, seed, watermarks=False, compare=table_of)
     sides = [table_of([Emitted("record", v) for t, v, _, n in changes(records, 2).steps if n == i])
              for i in (0, 1)]  # fmt: skip
     lefts, rights = [list(one.elements()) for one in sides]
@@ -359,9 +361,9 @@ def test_open_windows_await_event_time() -> None:
     with make() as harness:
         (windows,) = harness.chain.operators.values()
         assert not windows.awaits_event_time()
-        harness.one(row, timestamp)
+        harness.process_element(row, timestamp)
         assert windows.awaits_event_time()
-        harness.watermark(10**15)
+        harness.process_watermark(10**15)
         assert not windows.awaits_event_time()
 
 
@@ -460,7 +462,7 @@ def test_interval_joins(records: list[tuple[Any, ...]], seed: int) -> None:
         (kind, (*value, value[0]) if kind == "record" else value, at, side)
         for kind, value, at, side in script.steps
     ]
-    emitted = check_operator(make, script, seed, marks=False, compare=rows_of)
+    emitted = check_operator(make, script, seed, watermarks=False, compare=rows_of)
     sides = in_time[::2], in_time[1::2]
     pairs = [(a, b) for a in sides[0] for b in sides[1] if a[0] == b[0]]
     near = [(a, b) for a, b in pairs if -4_000 <= b[2] - a[2] <= 2_000]

@@ -13,9 +13,9 @@ from flowyarn.table.runtime.operators.changelog import (
     INSERT,
     UPDATE_AFTER,
     UPDATE_BEFORE,
-    Changes,
+    ChangelogSpec,
 )
-from flowyarn.table.runtime.operators.upserts import RowsOfKey
+from flowyarn.table.runtime.operators.upserts import SinkUpsertMaterializer
 from flowyarn.testing import OperatorHarness
 
 LATEST = """(SELECT id, customer, price FROM (
@@ -53,7 +53,7 @@ def test_whether_one_subtask_tells_the_changes_of_a_key(
 
 
 def test_the_end_of_a_row_may_come_after_the_next_row() -> None:
-    changes = Changes(given=True, made=True, by=(0,))
+    changes = ChangelogSpec(input_has_row_kind=True, output_has_row_kind=True, upsert_key=(0,))
     old, new = (1, "old", math.nan), (1, "new", 2.0)
     steps: list[tuple[tuple[Any, ...], int, list[Any]]] = [
         (old, INSERT, [(*old, INSERT)]),
@@ -63,8 +63,8 @@ def test_the_end_of_a_row_may_come_after_the_next_row() -> None:
         (new, UPDATE_BEFORE, [(*new, DELETE)]),
         (new, UPDATE_AFTER, [(*new, INSERT)]),
     ]
-    with OperatorHarness.keyed_process(RowsOfKey(changes), itemgetter(0)) as harness:
+    with OperatorHarness.keyed_process(SinkUpsertMaterializer(changes), itemgetter(0)) as harness:
         for row, kind, expected in steps:
             before = len(harness.records)
-            harness.one((*row, kind))
+            harness.process_element((*row, kind))
             assert repr(harness.records[before:]) == repr(expected)

@@ -10,7 +10,7 @@ from flowyarn.errors import ConfigurationError
 from flowyarn.tools.apply.manifest import JobSpec, read_manifest
 
 
-def test_a_folder_of_jobs(tmp_path: Path) -> None:
+def test_a_directory_of_jobs(tmp_path: Path) -> None:
     (tmp_path / "jobs.yaml").write_text(
         "target: yarn-session\n"
         "configuration: {execution.checkpointing.interval: 10s, state: {backend.type: rocksdb}}\n"
@@ -64,7 +64,7 @@ def test_what_is_wrong_is_said_with_its_line(tmp_path: Path, text: str, error: s
     assert "jobs.yaml" in raised.value.message
 
 
-def test_a_folder_without_jobs(tmp_path: Path) -> None:
+def test_a_directory_without_jobs(tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError, match=r"jobs.yaml cannot be read") as raised:
         read_manifest(tmp_path)
     assert raised.value.hint is not None

@@ -1,4 +1,4 @@
-"""What `flow apply` decides to do, by what the folder has and what the cluster runs."""
+"""What `flow apply` decides to do, by what the directory has and what the cluster runs."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import pytest
 from flowyarn.common.job_status import JobStatus
 from flowyarn.errors import ClusterError
 from flowyarn.tools.apply.manifest import JobSpec
-from flowyarn.tools.apply.plan import Action, Found, Wanted, decide
+from flowyarn.tools.apply.plan import Action, DesiredJob, ObservedJob, decide
 from flowyarn.tools.apply.versions import Version
 
 ONE = Version("program 1", "options 1", "environment 1")
@@ -15,14 +15,14 @@ TWO = Version("program 2", "options 1", "environment 1")
 THREE = Version("program 2", "options 2", "environment 1")
 
 
-def wanted(version: Version = ONE, **fields: object) -> Wanted:
-    return Wanted(JobSpec(name="job", program="job.py", **fields), version)  # type: ignore[arg-type]
+def wanted(version: Version = ONE, **fields: object) -> DesiredJob:
+    return DesiredJob(JobSpec(name="job", program="job.py", **fields), version)  # type: ignore[arg-type]
 
 
 def found(
     status: JobStatus, version: Version = ONE, kept: str | None = None, start_ms: int = 1
-) -> Found:
-    return Found("job", f"id {start_ms}", version, status, start_ms, kept)
+) -> ObservedJob:
+    return ObservedJob("job", f"id {start_ms}", version, status, start_ms, kept)
 
 
 @pytest.mark.parametrize(
@@ -75,14 +75,14 @@ def found(
         ),
     ],
 )
-def test_a_job_of_the_folder(
-    there: list[Found], action: Action, why: str, begins_from: str | None
+def test_a_job_of_the_directory(
+    there: list[ObservedJob], action: Action, why: str, begins_from: str | None
 ) -> None:
     (change,) = decide([wanted()], there)
     assert (change.action, change.why, change.begins_from) == (action, why, begins_from)
 
 
-def test_a_new_job_begins_where_the_folder_says() -> None:
+def test_a_new_job_begins_where_the_directory_says() -> None:
     (change,) = decide([wanted(initial_savepoint_path="first")], [])
     assert change.begins_from == "first"
 
@@ -100,7 +100,7 @@ def test_a_suspended_job_is_stopped_and_stays_so() -> None:
     assert change.action is Action.KEEP
 
 
-def test_jobs_that_left_the_folder_are_stopped_only_if_asked_for() -> None:
+def test_jobs_that_left_the_directory_are_stopped_only_if_asked_for() -> None:
     running = found(JobStatus.RUNNING)
     assert [one.action for one in decide([], [running])] == [Action.KEEP]
     assert [one.action for one in decide([], [running], prune=True)] == [Action.STOP]

@@ -48,7 +48,7 @@ def test_what_differs_in_the_old_version_is_noise() -> None:
     old, again, new = (lines(("a", 1), ("now", time)) for time in (1, 2, 3))
     assert not Differences([old, again, new], ["0"])
     text = told(old, again, new)
-    assert "2 rows differ between two runs of the old version: --by FIELDS" in text
+    assert "2 rows differ between two runs of the old version: --key FIELDS" in text
 
 
 def test_fields_that_no_row_has() -> None:

@@ -11,7 +11,7 @@ import pytest
 from flowyarn.connectors.cdc.database import Change, Table
 from flowyarn.connectors.cdc.mysql import binlog
 from flowyarn.connectors.cdc.mysql.binlog_json import double_text
-from flowyarn.connectors.cdc.mysql.catalog import Column, Place
+from flowyarn.connectors.cdc.mysql.catalog import BinlogOffset, Column
 from flowyarn.connectors.cdc.mysql.transactions import Position, TransactionReader
 from flowyarn.errors import InputLostError
 
@@ -133,7 +133,7 @@ def test_a_commit_has_its_place_and_gtid() -> None:
     for event in events("mariadb-10.11"):
         log.take(event, changes)
     commit = changes[0].commit
-    assert isinstance(commit.order, Place) and commit.order < log.position.place
+    assert isinstance(commit.order, BinlogOffset) and commit.order < log.position.place
     assert commit.source["gtid"].startswith("0-1-")
     domain, server, number = map(int, commit.source["gtid"].split("-"))
     assert log.position.gtids == f"{domain}-{server}-{number + 4}"

@@ -64,7 +64,7 @@ def test_a_table_has_a_database_and_a_slot() -> None:
     made: Any = PostgresCdc().database(described)
     assert made.slot == ("flow_orders", "flowyarn_flow_orders", False)
     assert made.server.parameters == {"sslmode": "require"}
-    assert (made.server.timeout_s, made.server.patience_s) == (10, 30)
+    assert (made.server.timeout_s, made.server.retry_timeout_s) == (10, 30)
     assert made.selection.names == (("public", "orders"),)
     assert pickle.loads(pickle.dumps(made)) == made
 

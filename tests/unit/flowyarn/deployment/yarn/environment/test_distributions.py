@@ -89,7 +89,7 @@ def test_what_a_pth_file_leads_to(tmp_path: Path) -> None:
     (project / "module.py").touch()
     (project / "setup.cfg").touch()
     pth = tmp_path / "project.pth"
-    pth.write_text(f"# mine\n{project}\nimport sys; sys.x = 1\n/no/such/folder\n")
+    pth.write_text(f"# mine\n{project}\nimport sys; sys.x = 1\n/no/such/directory\n")
     sources, code = editable_sources(pth)
     assert sources == {"package": project / "package", "module": project / "module.py"}
     assert code == ["import sys; sys.x = 1"]

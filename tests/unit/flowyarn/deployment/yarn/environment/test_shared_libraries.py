@@ -28,8 +28,8 @@ def test_libraries_of_libraries_are_found_as_the_loader_does(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     python, packages, system = tmp_path / "python", tmp_path / "packages", tmp_path / "system"
-    for folder in (python / "bin", python / "lib", packages / "x.libs", system):
-        folder.mkdir(parents=True)
+    for directory in (python / "bin", python / "lib", packages / "x.libs", system):
+        directory.mkdir(parents=True)
     for file in ("python/lib/liba.so", "python/lib/libpy.so", "packages/x.libs/liba.so"):
         (tmp_path / file).touch()
     for file in ("system/libb.so", "system/liba.so"):

@@ -136,9 +136,9 @@ def test_a_cut_file_is_noticed_wherever_it_ends() -> None:
 CONTAINER = "container_1795475686483_0042_01_000002"
 
 
-def collected(folder: Path, user: str = "anna", **settings: str) -> AggregatedLogs:
-    values = {"yarn.nodemanager.remote-app-log-dir": folder.as_uri(), **settings}
-    hadoop = HadoopConfiguration(folder, values, user)
+def collected(directory: Path, user: str = "anna", **settings: str) -> AggregatedLogs:
+    values = {"yarn.nodemanager.remote-app-log-dir": directory.as_uri(), **settings}
+    hadoop = HadoopConfiguration(directory, values, user)
     return AggregatedLogs(hadoop, "application_1795475686483_0042", user)
 
 
@@ -150,16 +150,16 @@ def collected(folder: Path, user: str = "anna", **settings: str) -> AggregatedLo
     ],
 )
 def test_logs_of_all_nodes_are_found(tmp_path: Path, place: str) -> None:
-    folder = tmp_path / place
-    folder.mkdir(parents=True)
+    directory = tmp_path / place
+    directory.mkdir(parents=True)
     files = {"taskmanager.log": b"line\n" * 1000, "empty.err": b"", "taskmanager.out": b"\xff\xfe"}
     records = [
         (text("VERSION"), b"\0\0\0\1"),
         (text("APPLICATION_OWNER"), text("anna")),
         (text(CONTAINER), log_value(files)),
     ]
-    (folder / "node-1_8041").write_bytes(tfile(records, block=200))
-    (folder / "node-2_8041.tmp").write_bytes(b"not whole yet")
+    (directory / "node-1_8041").write_bytes(tfile(records, block=200))
+    (directory / "node-2_8041.tmp").write_bytes(b"not whole yet")
     found = collected(tmp_path).files()
     assert {one.name: b"".join(one.read(0)) for one in found} == files
     assert {(one.container, one.node) for one in found} == {(CONTAINER, "node-1")}
@@ -171,33 +171,33 @@ def test_nothing_collected_is_no_error(tmp_path: Path) -> None:
 
 
 def test_other_formats_are_named(tmp_path: Path) -> None:
-    folder = tmp_path / "anna/logs/application_1795475686483_0042"
-    folder.mkdir(parents=True)
-    (folder / "node-1_8041").write_bytes(b"IndexedLogs are something else altogether" * 3)
+    directory = tmp_path / "anna/logs/application_1795475686483_0042"
+    directory.mkdir(parents=True)
+    (directory / "node-1_8041").write_bytes(b"IndexedLogs are something else altogether" * 3)
     with pytest.raises(UnknownFormatError, match="cannot be read") as caught:
         collected(tmp_path).files()
     assert "node-1_8041: the file does not end as a TFile does" in (caught.value.detail or "")
 
 
-def test_folders_follow_the_configuration(tmp_path: Path) -> None:
-    folders = collected(
+def test_directories_follow_the_configuration(tmp_path: Path) -> None:
+    directories = collected(
         tmp_path,
         **{
             "fs.defaultFS": "hdfs://nn:9000",
             "yarn.nodemanager.remote-app-log-dir": "/logs",
             "yarn.nodemanager.remote-app-log-dir-suffix": "kept",
         },
-    ).folders
-    assert folders == [
+    ).directories
+    assert directories == [
         "hdfs://nn:9000/logs/anna/bucket-kept-tfile/0042/application_1795475686483_0042",
         "hdfs://nn:9000/logs/anna/kept/application_1795475686483_0042",
     ]
 
 
 def test_a_file_that_cannot_be_read_any_more_is_an_error_of_ours(tmp_path: Path) -> None:
-    folder = tmp_path / "anna/logs/application_1795475686483_0042"
-    folder.mkdir(parents=True)
-    path = folder / "node-1_8041"
+    directory = tmp_path / "anna/logs/application_1795475686483_0042"
+    directory.mkdir(parents=True)
+    path = directory / "node-1_8041"
     whole = tfile([(text(CONTAINER), log_value({"a.log": b"x" * 500_000}))], block=1)
     path.write_bytes(whole)
     (file,) = collected(tmp_path).files()

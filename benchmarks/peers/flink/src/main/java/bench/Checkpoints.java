@@ -21,10 +21,10 @@ import org.apache.flink.streaming.api.functions.source.SourceFunction;
 import org.apache.flink.util.Collector;
 
 /**
- * The job of checkpoints.py on Flink's MiniCluster: Checkpoints FOLDER REST-PORT KEYS INTERVAL-S BUSY.
+ * The job of checkpoints.py on Flink's MiniCluster: Checkpoints DIRECTORY REST-PORT KEYS INTERVAL-S BUSY.
  *
- * <p>What it writes to FOLDER/log is what that of checkpoints.py writes. It fails once FOLDER/fail is there,
- * and says in FOLDER/failed when it did.
+ * <p>What it writes to DIRECTORY/log is what that of checkpoints.py writes. It fails once DIRECTORY/fail is there,
+ * and says in DIRECTORY/failed when it did.
  */
 public final class Checkpoints {
     private static final long STEP = 514_229;
@@ -32,7 +32,7 @@ public final class Checkpoints {
     private Checkpoints() {}
 
     public static void main(String[] args) throws Exception {
-        String folder = args[0];
+        String directory = args[0];
         long keys = Long.parseLong(args[2]);
         var options = new Configuration();
         options.set(RestOptions.BIND_PORT, args[1]);
@@ -40,7 +40,7 @@ public final class Checkpoints {
         options.set(RestartStrategyOptions.RESTART_STRATEGY, "fixed-delay");
         options.set(RestartStrategyOptions.RESTART_STRATEGY_FIXED_DELAY_ATTEMPTS, 10);
         options.set(RestartStrategyOptions.RESTART_STRATEGY_FIXED_DELAY_DELAY, Duration.ofMillis(1));
-        options.set(CheckpointingOptions.CHECKPOINTS_DIRECTORY, "file://" + folder + "/checkpoints");
+        options.set(CheckpointingOptions.CHECKPOINTS_DIRECTORY, "file://" + directory + "/checkpoints");
         var env = StreamExecutionEnvironment.createLocalEnvironment(1, options);
         env.getConfig().enableObjectReuse();
         long interval = (long) (1000 * Double.parseDouble(args[3]));
@@ -50,7 +50,7 @@ public final class Checkpoints {
         DataStream<Long> records = Boolean.parseBoolean(args[4].toLowerCase())
                 ? env.fromSequence(0, 1L << 60).map(number -> keyOf(number, keys))
                 : env.addSource(new Trickle(keys));
-        records.keyBy(key -> key).process(new Count(folder)).sinkTo(new DiscardingSink<>());
+        records.keyBy(key -> key).process(new Count(directory)).sinkTo(new DiscardingSink<>());
         env.execute("checkpoints");
     }
 
@@ -93,21 +93,21 @@ public final class Checkpoints {
 
     /** Counts the records of each key, and writes down how it goes on. */
     public static final class Count extends KeyedProcessFunction<Long, Long, Long> {
-        private final String folder;
+        private final String directory;
         private transient ValueState<Long> state;
         private transient PrintWriter log;
         private transient long seen;
         private transient double looked;
 
-        Count(String folder) {
-            this.folder = folder;
+        Count(String directory) {
+            this.directory = directory;
         }
 
         @Override
         public void open(OpenContext context) throws Exception {
             state = getRuntimeContext().getState(new ValueStateDescriptor<>("count", Long.class));
             int attempt = getRuntimeContext().getTaskInfo().getAttemptNumber();
-            log = new PrintWriter(new FileWriter(folder + "/log/" + attempt), true);
+            log = new PrintWriter(new FileWriter(directory + "/log/" + attempt), true);
             looked = Double.POSITIVE_INFINITY;
         }
 
@@ -129,9 +129,9 @@ public final class Checkpoints {
             if (seen % 16384 == 0) {
                 double cpu = ManagementFactory.getThreadMXBean().getCurrentThreadCpuTime() / 1e9;
                 log.println("seen " + now + " " + seen + " " + cpu);
-                if (Files.deleteIfExists(Path.of(folder, "fail"))) {
-                    Files.writeString(Path.of(folder, "failing"), "" + System.nanoTime() / 1e9);
-                    Files.move(Path.of(folder, "failing"), Path.of(folder, "failed"));
+                if (Files.deleteIfExists(Path.of(directory, "fail"))) {
+                    Files.writeString(Path.of(directory, "failing"), "" + System.nanoTime() / 1e9);
+                    Files.move(Path.of(directory, "failing"), Path.of(directory, "failed"));
                     throw new IllegalStateException("as it was told to");
                 }
             }

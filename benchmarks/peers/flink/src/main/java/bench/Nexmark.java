@@ -78,10 +78,10 @@ public final class Nexmark {
         if (show) {
             results.print();
         } else if (query.equals("q10")) {
-            var folder = Files.createTempDirectory("nexmark");
+            var directory = Files.createTempDirectory("nexmark");
             @SuppressWarnings("unchecked")
             var texts = (DataStream<String>) results;
-            texts.sinkTo(FileSink.forRowFormat(new Path(folder.toUri()), new SimpleStringEncoder<String>()).build());
+            texts.sinkTo(FileSink.forRowFormat(new Path(directory.toUri()), new SimpleStringEncoder<String>()).build());
         } else {
             results.sinkTo(new DiscardingSink<>());
         }

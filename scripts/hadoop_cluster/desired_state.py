@@ -47,7 +47,7 @@ def settled(
             raise HadoopError(f"{node_memory_mib} MiB are too few for a NodeManager, of 1024")
         settings = replace(settings, node_memory_mib=node_memory_mib)
     if hidden is not None:
-        settings = replace(settings, hidden=tuple(str(folder.resolve()) for folder in hidden))
+        settings = replace(settings, hidden=tuple(str(directory.resolve()) for directory in hidden))
     if ha is not None:
         settings = replace(settings, ha=ha)
     if kerberos is not None:

@@ -12,7 +12,7 @@ from random import Random
 from typing import Final
 
 HOME: Final = Path(__file__).parents[2]
-#: Folders of the product's code, each with where its modules' names begin.
+#: Directories of the product's code, each with where its modules' names begin.
 ROOTS: Final = {"flowyarn": HOME, "engine/flowyarn_engine": HOME / "engine"}
 #: Lines above which a file is called long.
 LONG: Final = 400
@@ -23,8 +23,8 @@ BLOCKS: Final = ("body", "orelse", "finalbody", "handlers", "cases")
 def product_files() -> dict[str, Path]:
     """The product's Python files by the names of their modules, without generated ones."""
     files = {}
-    for folder, base in ROOTS.items():
-        for path in sorted((HOME / folder).rglob("*.py")):
+    for directory, base in ROOTS.items():
+        for path in sorted((HOME / directory).rglob("*.py")):
             if not path.stem.endswith(("_pb2", "_pb2_grpc")):
                 parts = path.relative_to(base).with_suffix("").parts
                 files[".".join(parts).removesuffix(".__init__")] = path
